@@ -1,9 +1,9 @@
-//! Draining: each body is read, then the messages of so many devices are confirmed in one batch, ten messages each, one
-//! commit record a device.
+//! Benchmarks draining. Each batch reads and confirms ten messages for each of several devices, with one
+//! commit record per device.
 //!
-//! The floor is what `log` of the measurements does at its least: it reads each record from a file that holds them all,
-//! verifies its checksum, and appends a record of 16 bytes for each (its number, its length, its checksum) in one write
-//! and one fdatasync a batch, over the three kinds of file; what is where it knows without looking. It asserts nothing.
+//! The baseline is a minimal log. It reads each record from a single file at a known offset, verifies its
+//! checksum, and appends a 16-byte acknowledgement (number, length, checksum). It does one write and one
+//! fdatasync per batch, on each of the three kinds of file. The benchmark has no pass or fail threshold.
 //!
 //! `cargo bench -p store --bench drain [-- [--short] [--runs N] [--directory PATH]]`
 
@@ -26,7 +26,7 @@ const DEVICE_MESSAGES: usize = 10;
 const COMMIT_DEVICES: [usize; 2] = [32, 1];
 const IN_FLIGHT: [u64; 2] = [1, 4];
 
-/// A way of draining, and what its runs have given.
+/// The measurements of one configuration, across all runs.
 #[derive(Debug, Default)]
 struct Row {
     rates: Vec<f64>,
@@ -36,7 +36,7 @@ struct Row {
 
 fn main() {
     let Some(args) = Args::parse("drain") else { return };
-    // Devices of a slice, for each number of devices a commit.
+    // The number of devices drained per measurement, for each entry of `COMMIT_DEVICES`.
     let slices = args.pick([3200, 1500], [640, 150]);
     let devices = slices.iter().sum::<usize>() * IN_FLIGHT.len() * args.runs;
     println!(
@@ -82,7 +82,7 @@ fn main() {
                 rig::median(&row.rates),
                 rig::median(&row.syncs)
             );
-            // With several on their way, a commit's own time says nothing.
+            // The latency of a single commit is meaningless when several are in flight.
             match row.commit_ms.as_slice() {
                 [] => print!(" {:>7} {:>7}", "", ""),
                 times => print!(" {:>7.2} {:>7.2}", rig::median(times), rig::percentile(times, 99)),
@@ -132,7 +132,7 @@ fn drain(
     row.syncs.push((core.stat().syncs - before) as f64 / messages);
 }
 
-/// The floor's file of messages: all of one length, each behind its checksum.
+/// The baseline's message file. All records have the same length, and begin with their checksum.
 #[derive(Debug)]
 struct Log {
     file: File,

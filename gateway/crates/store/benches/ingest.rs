@@ -1,7 +1,9 @@
-//! Durable ingest of messages, index included, against a bare loop of write and fdatasync of the same bytes over the
-//! three kinds of file, in turns in the same run. Each batch sets a keyed value beside its messages, as the put of a
-//! device sets its mark, so that sled has its work too. The store's own segments are new here: its kind of file is
-//! `preallocated`. It asserts nothing.
+//! Benchmarks durable ingest, including the index, against a bare loop of write and fdatasync of the same
+//! bytes on the three kinds of file. The two alternate within each run.
+//!
+//! Each batch also sets a key, as a device's put updates its mark, so that sled has work to do too. The
+//! store's segments are new here, which corresponds to the `preallocated` baseline. The benchmark has no pass
+//! or fail threshold.
 //!
 //! `cargo bench -p store --bench ingest [-- [--short] [--runs N] [--directory PATH]]`
 
@@ -17,7 +19,7 @@ use store::{KeyedChange, Position};
 
 const BODY_BYTES: [usize; 3] = [100, 1024, 16 * 1024];
 const BATCH_MESSAGES: [usize; 3] = [1, 32, 256];
-/// Batches on their way before the producer waits.
+/// The number of batches in flight at which the producer waits.
 const IN_FLIGHT: [u64; 2] = [1, 4];
 const OWNERS: u64 = 10_000;
 
@@ -95,7 +97,7 @@ fn cell(args: &Args, slice: Duration, body_bytes: usize, batch_messages: usize) 
     }
 }
 
-/// What a device's put sets beside.
+/// Returns the key change that accompanies a device's put.
 fn mark(number: u64) -> KeyedChange {
     let key = [b"mark/".as_slice(), &(number % OWNERS).to_be_bytes()].concat();
     KeyedChange { key, value: Some(number.to_le_bytes().repeat(2).into()) }

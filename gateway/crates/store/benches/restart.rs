@@ -1,6 +1,9 @@
-//! How long a start takes, from the call to the first body: 1,000,000 messages of 256 bytes for 100,000 owners, after
-//! the process had ended without a word or in order; with nothing else in the store's past, or with ten times as much
-//! stored and drained before. Each run opens a copy of its own; files are in the page cache. It asserts nothing.
+//! Benchmarks the time from opening the store to reading the first body, with 1,000,000 messages of 256 bytes
+//! for 100,000 owners.
+//!
+//! The store was either killed or closed cleanly, and is either fresh or has stored and drained ten times as
+//! many messages before. Each run opens its own copy, whose files are in the page cache. The benchmark has no
+//! pass or fail threshold.
 //!
 //! `cargo bench -p store --bench restart [-- [--short] [--runs N] [--directory PATH]]`
 
@@ -73,7 +76,7 @@ fn make(directory: &Path, messages: usize, owners: usize, drained: bool, closed:
     }
 }
 
-/// Copies a directory, and waits until the disk has it: what is written back later would disturb.
+/// Copies a directory and syncs its files, so that later writeback does not disturb the measurement.
 fn copy_all(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap().flatten() {

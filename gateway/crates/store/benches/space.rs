@@ -1,14 +1,16 @@
-//! Whether space comes back. Two parts:
+//! Benchmarks how disk space is reclaimed, in two parts:
 //!
-//! 1. 1 GiB of messages of 1 KiB for 10,000 owners is stored and drained; then the core does what one does that nobody
-//!    asks anything, and the bytes on disk are printed as time goes on.
-//! 2. 1 GiB (10 with `--long`) goes through the store as fast as it can, each message dying soon, but for one of each
-//!    segment that never does; compaction has to keep the disk small meanwhile, and its share of the writes is shown.
+//! 1. 1 GiB of 1 KiB messages for 10,000 owners is stored and drained. The core then idles, and the disk
+//!    usage is printed over time.
+//! 2. 1 GiB (10 GiB with `--long`) passes through the store at full speed. Every message is deleted soon,
+//!    except for one per segment that is kept. Compaction must keep the disk usage low, and its share of the
+//!    writes is printed.
 //!
-//! Bytes on disk are those that the files take, all of them: segments, those kept to be written again, the reserve, the
-//! checkpoint, sled. It asserts nothing.
+//! Disk usage counts all files: segments, spare segments, the reserve, the checkpoint and sled. The benchmark
+//! has no pass or fail threshold.
 //!
-//! `cargo bench -p store --bench space [-- [--short] [--long] [--runs N] [--directory PATH]]`; each part is done once.
+//! `cargo bench -p store --bench space [-- [--short] [--long] [--runs N] [--directory PATH]]`. Each part runs
+//! once.
 
 #![expect(clippy::unwrap_used, reason = "a bench stops at the first surprise")]
 
@@ -24,7 +26,8 @@ use store::{Id, Stat};
 const BODY_BYTES: usize = 1024;
 const OWNERS: usize = 10_000;
 const SEGMENT_BYTES: f64 = (64 << 20) as f64;
-/// Messages that live in the second part, beside those that never die: what waits for devices that are there.
+/// The number of short-lived messages that are live at any time in the second part. They model the backlog of
+/// connected devices.
 const WINDOW_MESSAGES: usize = 32_000;
 const BATCH_MESSAGES: usize = 256;
 
@@ -74,7 +77,7 @@ fn come_back(args: &Args) {
     std::fs::remove_dir_all(&directory).unwrap();
 }
 
-/// What the rest is made of.
+/// Prints the sizes of the remaining journal files and of the index.
 fn print_files(directory: &Path) {
     let mut journal: Vec<(String, u64)> = Vec::new();
     for entry in std::fs::read_dir(directory.join("journal")).unwrap().flatten() {
@@ -86,11 +89,11 @@ fn print_files(directory: &Path) {
     println!("   left: {}; index {} KiB", files.join(", "), rig::disk_bytes(&directory.join("index")) >> 10);
 }
 
-/// The highest and the last of what was seen.
+/// Samples of the disk usage.
 #[derive(Debug, Default)]
 struct Seen {
     disk_max: u64,
-    /// Disk above 1.15 times what lives, in segments.
+    /// The maximum disk usage in excess of 1.15 times the live bytes, measured in segments.
     beyond_max: f64,
     beyond: Vec<f64>,
 }
@@ -121,7 +124,7 @@ fn go_through(args: &Args, bytes: u64) {
             for _ in 0..BATCH_MESSAGES {
                 let new = filling.message(stored % OWNERS as u64, &body);
                 stored += 1;
-                // The first of each segment, wherever that is by now.
+                // Never delete the first message of each segment.
                 if new.place.segment == segment {
                     window.push_back(new.id);
                 } else {

@@ -1,14 +1,15 @@
-//! How long a put waits for the disk while the store does something else beside, against how long it waits when it does
-//! nothing, in turns in the same run. One producer, messages of 1 KiB, one or 32 in a batch, each batch waits until it
-//! is durable. What goes on beside:
+//! Benchmarks put latency with and without background work in the store, alternating within each run.
 //!
-//! - compaction: segments of which every second message is dead are moved, as fast as the store does that by itself;
-//! - checkpoints: 1,000,000 messages live, and a checkpoint is taken as soon as the one before is done;
-//! - a backup: the same store, and another thread copies consistent points of it, one after the other;
-//! - a purge: 1,000,000 messages die, a thousand in each turn.
+//! One producer puts 1 KiB messages in batches of 1 or 32, and waits for each batch to be durable. The
+//! background loads are:
 //!
-//! The times of a run are those of its slice; "touched" are the puts in whose turn something was added beside. It
-//! asserts nothing.
+//! - Compaction: segments in which every second message is dead are compacted at the store's normal rate.
+//! - Checkpoints: with 1,000,000 live messages, checkpoints are taken back to back.
+//! - Backup: with 1,000,000 live messages, another thread copies snapshots back to back.
+//! - Purge: 1,000,000 messages are deleted, 1,000 per turn.
+//!
+//! Each run measures the puts of one time slice. A put is "touched" if background work was added in its turn.
+//! The benchmark has no pass or fail threshold.
 //!
 //! `cargo bench -p store --bench tail [-- [--short] [--runs N] [--directory PATH]]`
 
@@ -31,7 +32,7 @@ use store::{Id, SnapshotTicket};
 const BODY_BYTES: usize = 1024;
 const OWNERS: usize = 10_000;
 const BATCH_MESSAGES: [usize; 2] = [1, 32];
-/// Of what is in the way when it is many: small ones.
+/// The body size of the preloaded messages, which is small because they are numerous.
 const MANY_BODY_BYTES: usize = 100;
 const STEP_MESSAGES: usize = 1000;
 
@@ -56,7 +57,7 @@ impl Load {
     }
 }
 
-/// Milliseconds that puts have waited, slice by slice.
+/// Put latencies in milliseconds, with one entry for each time slice.
 #[derive(Debug, Default)]
 struct Waits {
     p50: Vec<f64>,
@@ -117,7 +118,7 @@ fn measure(args: &Args, load: Load, batch_messages: usize) {
     let mut did = Vec::new();
     for run in 0..args.runs {
         bench.prepare(load, args.pick(256 << 20, 192 << 20), many);
-        // Which of the two is first changes, so that nothing favours one.
+        // Alternate the order, so that neither measurement is favoured.
         for quiet_now in [run % 2 == 0, run % 2 == 1] {
             bench.core.settle();
             if quiet_now {
@@ -158,12 +159,12 @@ struct Bench {
     slice: Duration,
     directory: PathBuf,
     target: PathBuf,
-    /// What is left to be purged.
+    /// The messages that remain to be purged.
     purged: Vec<Id>,
 }
 
 impl Bench {
-    /// Not measured: what the load needs.
+    /// Stores the messages that the background load needs. This is not timed.
     fn prepare(&mut self, load: Load, sparse_bytes: usize, many: usize) {
         match load {
             Load::Compaction => {
@@ -176,7 +177,7 @@ impl Bench {
         }
     }
 
-    /// Puts alone.
+    /// Measures puts without background work.
     fn quiet(&mut self) -> Vec<(f64, bool)> {
         let (begun, mut puts) = (Instant::now(), Vec::new());
         while begun.elapsed() < self.slice {
@@ -190,7 +191,7 @@ impl Bench {
         puts
     }
 
-    /// Puts with something beside, and how much of that was done.
+    /// Measures puts under a background load. Also returns the amount of background work done.
     fn busy(&mut self, load: Load) -> (Vec<(f64, bool)>, f64) {
         let (mut moved, mut checkpoints) = (self.core.stat().moved_bytes, self.core.stat().checkpoints);
         let copier = (load == Load::Backup).then(|| Copier::start(&self.directory, &self.target));
@@ -201,7 +202,7 @@ impl Bench {
         }
         loop {
             let in_time = begun.elapsed() < self.slice;
-            // Purge and backup are measured to their ends.
+            // A purge or backup is measured until it completes.
             let goes_on = match (load, &copier) {
                 (Load::Purge, _) => !self.purged.is_empty(),
                 (_, Some(copier)) => in_time || copier.is_busy(),
@@ -229,7 +230,7 @@ impl Bench {
             });
             self.core.wait(last, 1);
             let waited = put.elapsed().as_secs_f64() * 1e3;
-            // Not measured: what has happened.
+            // Collecting statistics is not timed.
             let stat = self.core.stat();
             let touched = match load {
                 Load::Compaction => stat.moved_bytes > moved,
@@ -252,7 +253,7 @@ impl Bench {
     }
 }
 
-/// Copies points of a running store, one after the other.
+/// A thread that copies snapshots of a running store, one at a time.
 struct Copier {
     tickets: Sender<SnapshotTicket>,
     busy: Arc<AtomicBool>,
@@ -271,7 +272,8 @@ impl Copier {
                 bytes += point.copy_to(&target.join(number.to_string()), false).unwrap().bytes_copied;
                 done.store(false, Ordering::Release);
             }
-            // Removing would disturb too, and is no part of a backup.
+            // Remove the copies only at the end, because removal would disturb the measurement and is not
+            // part of a backup.
             std::fs::remove_dir_all(&target).unwrap();
             bytes
         });
@@ -282,7 +284,7 @@ impl Copier {
         self.busy.load(Ordering::Acquire)
     }
 
-    /// One more point, if it is done with the one before.
+    /// Requests another snapshot if the previous one has been copied.
     fn give(&self, core: &mut Core) {
         if !self.is_busy() {
             self.busy.store(true, Ordering::Release);

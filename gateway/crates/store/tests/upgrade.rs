@@ -1,6 +1,8 @@
-//! Directories that the program of format 1 wrote, opened with this one: everything is there, and the directory is one
-//! of format 2 afterwards. The fixtures were written by the last commit before format 2 (9537ac0): segments of 64 KiB,
-//! two starts, units committed, backed out, prepared and open; one closed cleanly, one copied while it was open.
+//! Tests that a format 1 directory opens with all its contents, and is upgraded to format 2.
+//!
+//! The fixtures were written by the last commit before format 2 (9537ac0). They have 64 KiB segments, two
+//! starts, and committed, backed-out, prepared and open units. One was closed cleanly, and the other was
+//! copied while it was open.
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "whatever does not go as it should fails the test")]
 
@@ -22,15 +24,16 @@ impl Watch for Deaf {
     }
 }
 
-/// `expected.txt`: lines of words. `-` is empty.
+/// The parsed `expected.txt`, whose lines hold space-separated fields. `-` is an empty value.
 #[derive(Debug, Default)]
 struct Expected {
-    /// `message ID OWNER ORDER PRIORITY PERSISTENT EXPIRY TAG TAG ENVELOPE LENGTH CHECKSUM`: all but the first word.
+    /// The fields after the keyword of each line `message ID OWNER ORDER PRIORITY PERSISTENT EXPIRY TAG TAG
+    /// ENVELOPE LENGTH CHECKSUM`.
     messages: BTreeMap<u64, Vec<String>>,
-    /// `keyed KEY VALUE`.
+    /// The keys from the lines `keyed KEY VALUE`.
     keyed: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// `prepared UNIT NOTE KILL,KILL,...`, `of-prepared UNIT` with the words of a message, `change UNIT KEY VALUE`,
-    /// where the value may be `removed`.
+    /// The prepared units, from the lines `prepared UNIT NOTE KILL,KILL,...`, `of-prepared UNIT` followed by
+    /// the fields of a message, and `change UNIT KEY VALUE`, where the value may be `removed`.
     prepared: BTreeMap<u64, Unit>,
 }
 
@@ -101,7 +104,7 @@ impl Expected {
     }
 }
 
-/// Each message as the words of its line, its bytes read from the store.
+/// Reads each message from the store, and formats it as the fields of its line in `expected.txt`.
 fn read_all(store: &Journal, messages: &[RecoveredMessage]) -> BTreeMap<u64, Vec<String>> {
     let words = |m: &RecoveredMessage| {
         let record = store.body(m.id, m.place).read().unwrap();
@@ -158,7 +161,7 @@ fn check(name: &str) {
     let expected = Expected::read(&fixture(name).join("expected.txt"));
     assert!(expected.messages.len() > 40 && expected.keyed.len() > 5 && expected.prepared.len() == 2);
     assert_eq!(std::fs::read_to_string(data.join("format")).unwrap(), "1\n");
-    // Twice: what the first start wrote is of the new format.
+    // Open the store twice, so that the second startup reads what the first wrote in the new format.
     for _ in 0..2 {
         let (journal, recovered) = open(&data).unwrap();
         expected.compare(&journal, &recovered);

@@ -1,5 +1,5 @@
-//! The store driven by one thread, as the gateway's core drives it: a batch is begun and filled, the store has its turn
-//! each second or when it asks for one, the batch is handed over.
+//! Drives the store from one thread, as the gateway's core does. Each turn fills a batch, runs the store's
+//! maintenance once a second or on request, and submits the batch.
 
 use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
@@ -13,7 +13,7 @@ use store::{
 
 use super::message;
 
-/// How often the core lets the store do what is due by the clock.
+/// The interval between calls to the store's periodic maintenance.
 const MAINTAIN_EVERY_MS: u64 = 1000;
 
 #[derive(Debug, Default)]
@@ -54,19 +54,19 @@ impl Watch for Told {
     }
 }
 
-/// A store, and what its caller knows.
+/// A store with the state that its caller keeps.
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(crate) store: Box<dyn Store>,
     told: Arc<Told>,
     begun: Instant,
     maintained_ms: u64,
-    /// Where the messages of this start lie, by the counter of their ids.
+    /// The location of each message written since the store was opened, indexed by the counter of its id.
     places: Vec<Place>,
 }
 
 impl Core {
-    /// Opens what is there, with everything as the gateway has it.
+    /// Opens the store in `directory` with the gateway's default options.
     pub(crate) fn open(directory: &Path) -> (Self, Recovered) {
         let told = Arc::new(Told::default());
         let watch = Arc::clone(&told) as Arc<dyn Watch>;
@@ -76,7 +76,7 @@ impl Core {
         (Self { store: Box::new(journal), told, begun, maintained_ms: 0, places }, recovered)
     }
 
-    /// A turn of the core: what it has to add, and what the store has to do.
+    /// Runs one turn: fills a batch, runs any maintenance and compaction that is due, and submits the batch.
     pub(crate) fn turn(&mut self, fill: impl FnOnce(&mut Filling<'_>)) -> Position {
         let mut batch = self.store.begin();
         fill(&mut Filling { batch: &mut batch, places: &mut self.places });
@@ -91,14 +91,14 @@ impl Core {
         self.store.submit(batch)
     }
 
-    /// A turn in which the store has nothing to do beside, whatever is due.
+    /// Runs one turn without maintenance or compaction, even if they are due.
     pub(crate) fn bare_turn(&mut self, fill: impl FnOnce(&mut Filling<'_>)) -> Position {
         let mut batch = self.store.begin();
         fill(&mut Filling { batch: &mut batch, places: &mut self.places });
         self.store.submit(batch)
     }
 
-    /// What is due by the clock.
+    /// Runs the store's periodic maintenance.
     pub(crate) fn maintain(&mut self) {
         self.maintained_ms = self.begun.elapsed().as_millis() as u64;
         self.store.maintain(self.maintained_ms);
@@ -112,7 +112,7 @@ impl Core {
         });
     }
 
-    /// Waits until fewer than so many batches are on their way, `position` being the newest.
+    /// Waits until fewer than `in_flight_max` batches are in flight. `position` is that of the newest batch.
     pub(crate) fn wait(&self, position: Position, in_flight_max: u64) {
         let least = Position { batch: (position.batch + 1).saturating_sub(in_flight_max), ..position };
         let mut said = self.told.said();
@@ -122,7 +122,7 @@ impl Core {
         }
     }
 
-    /// What a core without commands does for a while.
+    /// Runs empty turns for `span`, like an idle core.
     pub(crate) fn rest(&mut self, span: Duration) {
         let until = Instant::now() + span;
         loop {
@@ -142,7 +142,7 @@ impl Core {
         }
     }
 
-    /// Lets the store's threads end what they have begun; the core does nothing.
+    /// Waits 200 ms without running turns, so that the store's threads can finish their work.
     pub(crate) fn settle(&self) {
         let until = Instant::now() + Duration::from_millis(200);
         let mut said = self.told.said();
@@ -155,7 +155,7 @@ impl Core {
         }
     }
 
-    /// Stores messages in batches, round robin to owners from 0 on; gives their ids.
+    /// Stores messages in batches, assigning owners round-robin from 0, and returns their ids.
     pub(crate) fn load(&mut self, messages: usize, owners: usize, body: &Bytes) -> Vec<Id> {
         const BATCH: usize = 256;
         let mut ids = Vec::with_capacity(messages);
@@ -172,7 +172,7 @@ impl Core {
         ids
     }
 
-    /// Kills messages in batches.
+    /// Deletes messages in batches.
     pub(crate) fn kill_all(&mut self, ids: &[Id]) {
         let mut last = Position::default();
         for some in ids.chunks(1000) {
@@ -182,12 +182,12 @@ impl Core {
         self.wait(last, 1);
     }
 
-    /// Where a message lies now.
+    /// Returns the current location of a message.
     pub(crate) fn place(&self, id: Id) -> Place {
         self.places[id.counter() as usize]
     }
 
-    /// The body of a message of this start.
+    /// Reads the body of a message that was written since the store was opened.
     pub(crate) fn read(&self, id: Id) -> Bytes {
         self.store.body(id, self.place(id)).read().unwrap().body
     }
@@ -201,7 +201,7 @@ impl Core {
     }
 }
 
-/// An open batch.
+/// An open batch that records the locations of the messages added to it.
 #[derive(Debug)]
 pub(crate) struct Filling<'a> {
     pub(crate) batch: &'a mut Batch,
@@ -209,7 +209,7 @@ pub(crate) struct Filling<'a> {
 }
 
 impl Filling<'_> {
-    /// Adds a message; its place is remembered.
+    /// Adds a message and records its location.
     pub(crate) fn message(&mut self, owner: u64, body: &Bytes) -> Stored {
         let stored = self.batch.message(message(owner, body));
         debug_assert_eq!(stored.id.counter() as usize, self.places.len());
@@ -217,7 +217,7 @@ impl Filling<'_> {
         stored
     }
 
-    /// Adds a commit that kills these.
+    /// Adds a commit that deletes these messages.
     pub(crate) fn kill(&mut self, ids: &[Id]) {
         let mut commit = Commit::default();
         for id in ids {

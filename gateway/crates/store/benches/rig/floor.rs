@@ -1,6 +1,8 @@
-//! The floor: what the disk takes when a program does nothing but write and call fdatasync, in one of three kinds of
-//! file. They differ in what a sync has to do: a file that grows needs its length and its blocks written down, one with
-//! reserved blocks that these now hold something, one that was written before nothing.
+//! The baseline for the benchmarks: a loop that only writes and calls fdatasync, on one of three kinds of
+//! file.
+//!
+//! The kinds differ in the metadata that a sync must write: the length and block allocation for a growing
+//! file, the initialized state of the blocks for a preallocated file, and none for an overwritten file.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -11,11 +13,11 @@ use rustix::fs::FallocateFlags;
 /// The kind of file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// Each write makes it longer.
+    /// Each write extends the file.
     Growing,
-    /// Blocks are reserved ahead in steps, as the store does it in a segment that is new.
+    /// Blocks are preallocated in steps, as in a new segment of the store.
     Preallocated,
-    /// Every byte was written before, as in a segment that is used again.
+    /// Every byte has been written before, as in a recycled segment.
     Overwritten,
 }
 
@@ -31,14 +33,14 @@ impl Mode {
     }
 }
 
-/// The length of the file that was written before; it is written from its beginning again and again.
+/// The length of the overwritten file. Writing wraps around at its end.
 const WRITTEN_BYTES: u64 = 256 << 20;
-/// The others are made anew when they are longer.
+/// The length above which a growing or preallocated file is truncated.
 const LENGTH_MAX: u64 = 512 << 20;
-/// As the store's.
+/// The preallocation step, which is the same as the store's.
 const STEP_BYTES: u64 = 4 << 20;
 
-/// A file, and where it is written next.
+/// A baseline file and its next write offset.
 #[derive(Debug)]
 pub(crate) struct FloorFile {
     file: File,
@@ -48,7 +50,6 @@ pub(crate) struct FloorFile {
 }
 
 impl FloorFile {
-    /// A new file.
     pub(crate) fn create(path: &Path, mode: Mode) -> Self {
         let file = File::create(path).unwrap();
         if mode == Mode::Overwritten {
@@ -61,7 +62,8 @@ impl FloorFile {
         Self { file, mode, at: 0, reserved: 0 }
     }
 
-    /// Once before each slice, not measured.
+    /// Truncates the file if it has grown too long. Call this before each measurement, outside the timed
+    /// part.
     pub(crate) fn renew(&mut self) {
         if self.mode != Mode::Overwritten && self.at > LENGTH_MAX {
             self.file.set_len(0).unwrap();
@@ -70,7 +72,7 @@ impl FloorFile {
         }
     }
 
-    /// One write, one sync.
+    /// Writes `bytes` and syncs the file.
     pub(crate) fn append(&mut self, bytes: &[u8]) {
         let length = bytes.len() as u64;
         match self.mode {

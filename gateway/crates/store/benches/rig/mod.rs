@@ -1,5 +1,5 @@
-//! What the benches of the store share: a directory on a real disk, medians, the store driven as the gateway's core
-//! drives it, and the floor. What is measured is for each bench to say.
+//! Shared code for the store's benchmarks: a directory on a physical disk, statistics, a driver that imitates
+//! the gateway's core, and the disk baseline.
 
 #![allow(dead_code, reason = "each bench uses a part of it")]
 
@@ -13,24 +13,25 @@ use store::{NewMessage, OwnerId};
 
 pub(crate) use self::core::Core;
 
-/// What the gateway says of a message beside its body, about.
+/// The approximate size of a message's envelope in the gateway.
 pub(crate) const ENVELOPE_BYTES: usize = 64;
 
-/// Where to measure, and how long.
+/// The command-line options of a benchmark.
 #[derive(Debug)]
 pub(crate) struct Args {
-    /// An empty folder, removed at the end.
+    /// A scratch directory, which is removed on drop.
     folder: PathBuf,
-    /// Runs of which the median is taken.
+    /// The number of runs from which the median is taken.
     pub(crate) runs: usize,
-    /// Fewer and smaller: shows that the bench works, and no more.
+    /// Whether to do fewer and smaller runs, only to check that the benchmark works.
     pub(crate) short: bool,
-    /// The size that a budget names, where that takes minutes.
+    /// Whether to use the full size that a performance budget specifies, even if that takes minutes.
     pub(crate) long: bool,
 }
 
 impl Args {
-    /// `[--short] [--long] [--runs N] [--directory PATH]`. None, after a sentence, where nothing can be measured.
+    /// Parses `[--short] [--long] [--runs N] [--directory PATH]`. Prints the reason and returns `None` if the
+    /// directory is in memory.
     pub(crate) fn parse(bench: &str) -> Option<Self> {
         let words: Vec<String> = std::env::args().skip(1).collect();
         let has = |word: &str| words.iter().any(|w| w == word);
@@ -54,12 +55,12 @@ impl Args {
         Some(Self { folder, runs, short, long: has("--long") })
     }
 
-    /// A name in the folder.
+    /// Returns a path in the scratch directory.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.folder.join(name)
     }
 
-    /// The first, or in a short run the second.
+    /// Returns `short` in a short run, and otherwise `usual`.
     pub(crate) fn pick<T>(&self, usual: T, short: T) -> T {
         if self.short { short } else { usual }
     }
@@ -73,14 +74,14 @@ impl Drop for Args {
     }
 }
 
-/// Whether a directory is in a file system without a disk (statfs(2)).
+/// Returns `true` if the directory is on tmpfs or ramfs, according to statfs(2).
 fn in_memory(directory: &Path) -> bool {
     const TMPFS: u64 = 0x0102_1994;
     const RAMFS: u64 = 0x8584_58F6;
     rustix::fs::statfs(directory).is_ok_and(|fs| [TMPFS, RAMFS].contains(&(fs.f_type as u64)))
 }
 
-/// A persistent message that is real by itself.
+/// Returns a persistent message that belongs to no unit.
 pub(crate) fn message(owner: u64, body: &Bytes) -> NewMessage {
     NewMessage {
         unit: None,
@@ -96,17 +97,16 @@ pub(crate) fn message(owner: u64, body: &Bytes) -> NewMessage {
     }
 }
 
-/// A body of so many bytes.
+/// Returns a body of the given length.
 pub(crate) fn body(bytes: usize) -> Bytes {
     Bytes::from(vec![b'b'; bytes])
 }
 
-/// The middle one.
 pub(crate) fn median(values: &[f64]) -> f64 {
     percentile(values, 50)
 }
 
-/// The value that so many percent do not exceed; 0 of none.
+/// Returns the smallest value that `percent` percent of the values do not exceed, or 0 if there are none.
 pub(crate) fn percentile(values: &[f64], percent: usize) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
@@ -114,13 +114,13 @@ pub(crate) fn percentile(values: &[f64], percent: usize) -> f64 {
     sorted.get(index).copied().unwrap_or_default()
 }
 
-/// The median of the ratios that the runs have given.
+/// Returns the median of the per-run ratios.
 pub(crate) fn ratio(ours: &[f64], theirs: &[f64]) -> f64 {
     let ratios: Vec<f64> = ours.iter().zip(theirs).map(|(ours, theirs)| ours / theirs).collect();
     median(&ratios)
 }
 
-/// The same numbers in another order, the same each time.
+/// Returns the numbers `0..count` in a fixed pseudo-random order.
 pub(crate) fn shuffled(count: usize) -> Vec<usize> {
     let mut numbers: Vec<usize> = (0..count).collect();
     let mut state = 0x9E37_79B9_7F4A_7C15_u64;
@@ -131,13 +131,13 @@ pub(crate) fn shuffled(count: usize) -> Vec<usize> {
     numbers
 }
 
-/// Bytes that the files of a directory take on disk.
+/// Returns the disk space that the files in a directory use, in bytes.
 pub(crate) fn disk_bytes(directory: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
     let mut bytes = 0;
-    // A folder that is not made yet takes nothing either.
+    // A directory that does not exist yet uses no space.
     for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
-        // A file that has just been removed takes nothing.
+        // The file may have been removed since it was listed.
         let Ok(metadata) = entry.metadata() else { continue };
         bytes += if metadata.is_dir() { disk_bytes(&entry.path()) } else { metadata.blocks() * 512 };
     }

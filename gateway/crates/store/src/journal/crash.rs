@@ -1,6 +1,9 @@
-//! Crashes from a seed: random work on a simulated disk, stopped inside any file operation, also during a start and
-//! several in a row; after each the journal must hold a state that its order allows, with everything acknowledged in
-//! it and nothing in part, and never take back what it has shown (store.md#how-it-is-tested).
+//! Seeded crash simulation (store.md#how-it-is-tested).
+//!
+//! A random workload runs on a simulated disk that can crash inside any file operation, including during
+//! startup and repeatedly. After each crash the recovered state must match a prefix of the journal that
+//! contains everything acknowledged and no partial change. A state that was recovered once must never be
+//! rolled back.
 
 mod cluster;
 mod index;
@@ -19,7 +22,7 @@ use seen::Seen;
 use state::{body_of, state_of};
 use world::{Checked, World};
 
-/// Remembers what it was told.
+/// A `Watch` that records its notifications.
 #[derive(Debug, Default)]
 pub(super) struct Told {
     pub(super) durable: Mutex<Position>,
@@ -49,7 +52,7 @@ fn run(seed: u64, lie: Option<Lie>) -> (Checked, Seen) {
 
 fn run_in(mut world: World, seed: u64) -> (Checked, Seen) {
     world.caller = index::Caller::new(!seed.is_multiple_of(3));
-    // A long life now and then, so that there is something to compact.
+    // Some seeds run longer, so that there is something to compact.
     let mut steps = if seed.is_multiple_of(4) { 400 } else { 80 };
     if seed % 6 == 1 {
         (world.calmness, steps) = (10, 800);
@@ -61,12 +64,13 @@ fn number(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|s| s.parse().ok()).unwrap_or(default)
 }
 
-/// STORE_CRASH_SEEDS says how many seeds, STORE_CRASH_FROM the first one.
+/// `STORE_CRASH_SEEDS` sets the number of seeds, and `STORE_CRASH_FROM` the first seed.
 #[test]
 fn crashes_in_every_file_operation_lose_nothing_acknowledged() {
     let (first, seeds) = (number("STORE_CRASH_FROM", 1), number("STORE_CRASH_SEEDS", 60));
     let mut all = Seen::default();
-    // A stale index is rare and depends on when sled flushes, so further seeds run until every case has occurred.
+    // A stale index is rare and depends on when sled flushes, so further seeds run until every case has
+    // occurred.
     for seed in first..first + 10 * seeds {
         if seed >= first + seeds && (seeds < 50 || all.is_everything()) {
             break;
@@ -78,11 +82,11 @@ fn crashes_in_every_file_operation_lose_nothing_acknowledged() {
         all.add(seen);
     }
     println!("{all:?}");
-    // What never happened was not tested.
+    // Every situation must have occurred, or it was not tested.
     assert!(seeds < 50 || all.is_everything(), "{all:?}");
 }
 
-/// Each is found within 2,000 seeds; PLANTED names one to be looked for alone.
+/// Each bug must be found within 2,000 seeds. Set `PLANTED` to a bug's name to test only that bug.
 #[test]
 fn each_planted_bug_is_found() {
     let wanted = std::env::var("PLANTED").ok();
@@ -101,7 +105,7 @@ fn each_planted_bug_is_found() {
 fn seed_that_finds(bug: Bug) -> Option<u64> {
     plant(Some(bug));
     let found = (1..2000).find(|seed| {
-        // What breaks may also show as a failed assertion of the simulation itself.
+        // The bug may also show up as a failed assertion in the simulation.
         let outcome = std::panic::catch_unwind(|| match bug {
             Bug::NothingClaims => flipped_bytes(*seed),
             _ if Bug::OF_MIRROR.contains(&bug) => cluster::run(*seed).0,
@@ -124,7 +128,7 @@ fn each_broken_rule_of_the_disk_is_found() {
         Lie::FailedSync,
     ] {
         let found = (1..3000).find(|seed| {
-            // What breaks may also show as a failed assertion of the test itself.
+            // The fault may also show up as a failed assertion in the simulation.
             let outcome = std::panic::catch_unwind(|| run(*seed, Some(lie)).0);
             !matches!(outcome, Ok(Ok(())))
         });
@@ -141,7 +145,8 @@ fn a_flipped_byte_is_reported_or_harmless() {
     }
 }
 
-/// Flips bytes of a store in which everything is claimed, one at a time.
+/// Flips one bit at a time in a store whose groups are all claimed, and checks that each flip is reported or
+/// harmless.
 fn flipped_bytes(seed: u64) -> Checked {
     let mut world = World::new(seed);
     world.run_until_claimed()?;
@@ -168,7 +173,7 @@ fn flipped_bytes(seed: u64) -> Checked {
     Ok(())
 }
 
-/// A byte that was written: not a hole of a segment, not the lock.
+/// Picks a random non-zero byte of a journal file or the checkpoint, which avoids unwritten space.
 fn pick_byte(files: &SimFiles, random: &mut Random) -> Option<(String, usize)> {
     use crate::files::Files;
     let mut paths: Vec<String> =

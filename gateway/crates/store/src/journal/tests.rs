@@ -1,4 +1,5 @@
-//! Each rule of store.md#records-units-and-groups to 5 that is built, as a test with its name. Crashes at random are in `crash`.
+//! Tests for the individual journal rules in store.md#records-units-and-groups and the sections after it. The
+//! random crash tests are in `crash`.
 
 mod bad;
 mod directory;
@@ -42,7 +43,7 @@ impl Rig {
         Ok(recovered)
     }
 
-    /// Killed, and started again: the page cache stays.
+    /// Simulates a process kill, which keeps the page cache, and opens the store again.
     fn reopen(&mut self) -> Result<Recovered, StoreError> {
         self.journal = None;
         self.files.kill();
@@ -53,7 +54,7 @@ impl Rig {
         self.journal.as_mut().unwrap()
     }
 
-    /// Hands a batch over, without a turn of the committer.
+    /// Submits a batch without running the committer.
     fn submit<T>(&mut self, work: impl FnOnce(&mut Batch) -> T) -> T {
         let mut batch = self.journal().begin();
         let result = work(&mut batch);
@@ -76,7 +77,7 @@ impl Rig {
         self.write(|batch| batch.commit(Commit { kills, ..Commit::default() }));
     }
 
-    /// Takes a checkpoint, as a minute after the first record that none covers.
+    /// Advances the clock until a checkpoint is due, and writes it.
     fn checkpoint(&mut self) {
         for _ in 0..2 {
             self.clock_ms += 60_000;
@@ -88,13 +89,13 @@ impl Rig {
         self.journal().maintain(clock_ms);
     }
 
-    /// The headers of a segment, at every boundary.
+    /// Returns the group headers at all block boundaries of a segment.
     fn headers(&self, segment: u32) -> Vec<GroupHeader> {
         let content = self.files.content(&format!("journal/{segment:08}.seg")).unwrap();
         content.chunks(4096).filter_map(|block| GroupHeader::decode(block).map(|h| h.0)).collect()
     }
 
-    /// The segments, without what is kept beside them.
+    /// Returns the names of the segment files, excluding spare and reserve files.
     fn segments(&self) -> Vec<String> {
         let names = crate::files::Files::list(&self.files, "journal").unwrap();
         names.into_iter().filter(|name| name.ends_with(".seg")).collect()
@@ -104,7 +105,7 @@ impl Rig {
         self.journal().look_for_room_inline();
     }
 
-    /// Leaves no room on the disk, not even what is kept for bad times.
+    /// Fills the disk completely, including the reserve.
     fn fill_disk(&mut self) {
         self.journal().use_up_reserve_inline();
         self.files.set_room(Some(0));

@@ -1,4 +1,5 @@
-//! Replicas, imports and exports on real directories and the mirror in memory. The crash simulation covers the rest.
+//! Tests of replicas, import and export, using real directories and the in-memory mirror. The crash
+//! simulation covers the rest.
 
 use std::fs;
 use std::ops::ControlFlow;
@@ -74,7 +75,7 @@ fn follow(replica: &mut Replica) -> Result<(Head, bool), ReplicaError> {
 fn try_take_over(directory: &Path, mirror: &Arc<MemMirror>) -> Result<Active, ReplicaError> {
     let mut replica = replica(directory, mirror)?;
     loop {
-        // The former holder may still write a mark.
+        // The previous lease holder may still write a mark.
         let (head, _) = follow(&mut replica)?;
         if let Some(active) = replica.take_over(&head, LeaseOptions::new(FOREVER))? {
             return Ok(active);
@@ -86,7 +87,8 @@ pub(crate) fn take_over(directory: &Path, mirror: &Arc<MemMirror>) -> Active {
     try_take_over(directory, mirror).unwrap()
 }
 
-/// Returns a mirror with the keys a to h in several segments, and the directory of the stopped node that wrote them.
+/// Returns a mirror with the keys a to h in several segments, and the directory of the stopped node that
+/// wrote them.
 fn filled() -> (Arc<MemMirror>, TempDir) {
     let (mirror, directory) = (Arc::new(MemMirror::new(1, State::Live)), tempdir().unwrap());
     let mut node = Node::active(directory.path(), &mirror);
@@ -191,7 +193,7 @@ fn a_store_above_its_limit_is_short_of_room() {
     assert!((3..12).contains(&accepted.count()));
 }
 
-/// Returns how many of the directory and the mirror can be served.
+/// Returns the number of stores that could be served, counting the standalone directory and the mirror.
 fn servable(directory: &Path, mirror: &MemMirror) -> usize {
     let is_standalone = directory.join("format").exists() && Node::open(directory, None).is_ok();
     usize::from(is_standalone) + usize::from(mirror.head().unwrap().state == State::Live)
@@ -218,13 +220,13 @@ fn an_export_interrupted_at_any_call_leaves_at_most_one_store_and_can_be_repeate
     }
 }
 
-/// Lets the fuse of a mirror end an import, as a kill would.
+/// A mirror wrapper that aborts an import when the mirror's call limit is reached, as a process kill would.
 #[derive(Debug)]
 struct Interrupted(Arc<MemMirror>);
 
 impl Mirror for Interrupted {
     fn append(&self, step: &Step, meanwhile: &mut dyn FnMut()) -> Result<Receipt, MirrorError> {
-        // A fenced lease gives up at once, instead of repeating the step.
+        // Report errors as fencing, so that the lease fails immediately instead of retrying the step.
         self.0.append(step, meanwhile).or(Ok(Receipt::Fenced))
     }
 

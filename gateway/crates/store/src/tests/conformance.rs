@@ -1,4 +1,4 @@
-//! One suite for every store: what the trait promises, held against memory and journal alike.
+//! Conformance tests for the `Store` trait, run against both the in-memory store and the journal.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex};
@@ -32,7 +32,7 @@ impl Watch for Told {
     }
 }
 
-/// A store that can be started again.
+/// A store under test that can be restarted.
 struct Subject {
     kind: Kind,
     told: Arc<Told>,
@@ -45,11 +45,11 @@ struct Subject {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Memory,
-    /// Closed before it is opened again.
+    /// A journal that is closed cleanly before each restart.
     Closed,
-    /// Dropped, as by a kill.
+    /// A journal that is dropped without closing, as if the process were killed.
     Dropped,
-    /// Dropped, and taken over by a node with an empty directory.
+    /// A mirrored journal that is dropped, and then taken over by a node with an empty directory.
     Mirrored,
 }
 
@@ -70,7 +70,7 @@ impl Subject {
         }
     }
 
-    /// Ends the store and starts it again.
+    /// Restarts the store and returns the recovered contents.
     fn restart(&mut self) -> Recovered {
         self.told = Arc::default();
         let watch = Arc::clone(&self.told) as Arc<dyn Watch>;
@@ -100,7 +100,7 @@ impl Subject {
         recovered
     }
 
-    /// Hands a batch over and waits until it is durable.
+    /// Submits a batch and waits until it is durable.
     fn write<T>(&mut self, work: impl FnOnce(&mut Batch) -> T) -> T {
         let mut batch = self.store().begin();
         let result = work(&mut batch);
@@ -263,7 +263,7 @@ fn a_backed_out_unit_leaves_nothing() {
     });
 }
 
-/// Gives the prepared unit, what it holds, and what was put under it.
+/// Prepares a unit. Returns the unit, the message that it will delete, and the message that it wrote.
 fn prepare_one(subject: &mut Subject) -> (UnitId, Stored, Stored) {
     let held = subject.write(|batch| put(batch, "held"));
     subject.write(|batch| {
@@ -322,7 +322,7 @@ fn ids_and_units_are_given_once() {
         let mut seen = std::collections::BTreeSet::new();
         for _ in 0..3 {
             for _ in 0..3 {
-                // An empty batch costs nothing, but the unit it gave out is gone.
+                // An empty batch writes nothing, but the unit id that it allocated is never reused.
                 let unit = subject.write(Batch::new_unit);
                 assert!(seen.insert(unit.0));
             }
@@ -393,7 +393,8 @@ fn everything_handed_over_becomes_durable() {
     });
 }
 
-/// Random work on memory and journal side by side: after each restart both say the same, places aside.
+/// Runs the same random workload on both stores. After each restart their contents must be equal, except for
+/// locations.
 #[test]
 fn memory_and_journal_agree() {
     for (kind, seed) in [(Kind::Closed, 1), (Kind::Closed, 2), (Kind::Dropped, 3), (Kind::Dropped, 4)] {
@@ -425,7 +426,7 @@ fn memory_and_journal_agree() {
     }
 }
 
-/// What the script's next steps may use.
+/// The messages and units that later steps of a script can use.
 #[derive(Default)]
 struct Lives {
     free: BTreeMap<Id, Kill>,

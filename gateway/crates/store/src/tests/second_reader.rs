@@ -1,11 +1,11 @@
-//! A second reader of the store's files, written from disk-format.md alone: it shares no line with the first, so it shares
-//! no misunderstanding either. Every crash test compares what it finds with what a start finds.
+//! A second reader of the store's files, written only from disk-format.md. It shares no code with the
+//! journal, so that the two do not share bugs. The crash tests compare its result with what startup recovers.
 //!
-//! It reads whole files, checks more than a start must, and is in no hurry. It writes nothing, and leaves to others
-//! what is derived (sled), what a start must decide beyond reading (numbers, leftovers, orphaned bodies), and the
-//! rules about what lives through a start at all: a message that is not persistent is told like any other.
+//! It reads whole files, checks more than startup must, and is not optimized. It writes nothing. It ignores
+//! the derived sled index and the decisions that startup makes beyond reading (numbering, leftover segments,
+//! orphaned bodies). It reports a non-persistent message like any other.
 //!
-//! Where disk-format.md leaves a choice, the place says "chosen".
+//! Comments that begin with "Interpretation" mark choices that disk-format.md leaves open.
 
 mod checkpoint;
 mod raw;
@@ -20,22 +20,22 @@ use records::{InFile, MessageRecord, Record};
 use segments::{Group, Segments, Spot};
 use state::State;
 
-/// Where the bytes come from: a real directory, or a simulated one. Paths are relative to the data directory, like
-/// `journal`, `journal/00000001.seg`, `checkpoint`.
+/// The files of a real or simulated data directory. Paths are relative to it, such as `journal`,
+/// `journal/00000001.seg` and `checkpoint`.
 pub(crate) trait Source {
-    /// The names in a directory; none when there is no such directory.
+    /// Returns the names in a directory. The list is empty if the directory does not exist.
     fn list(&self, directory: &str) -> Vec<String>;
-    /// The whole of a file; none when there is no such file.
+    /// Returns the content of a file, or `None` if it does not exist.
     fn read(&self, path: &str) -> Option<Vec<u8>>;
 }
 
-/// What the store holds.
+/// The contents of a store.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Held {
-    /// By message id; only real ones.
+    /// The committed messages, by id.
     pub(crate) messages: BTreeMap<u64, Message>,
     pub(crate) keyed: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// By unit id.
+    /// The prepared units, by id.
     pub(crate) prepared: BTreeMap<u64, Prepared>,
 }
 
@@ -48,23 +48,23 @@ pub(crate) struct Message {
     pub(crate) expiry_ms: u64,
     pub(crate) tags: [u64; 2],
     pub(crate) envelope: Vec<u8>,
-    /// The whole of it, also what lies in a file.
+    /// The complete body, including any part in a body file.
     pub(crate) body: Vec<u8>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Prepared {
     pub(crate) messages: BTreeMap<u64, Message>,
-    /// In the order in which they were written; none removes the key.
+    /// The key changes in the order in which they were written. A value of `None` removes the key.
     pub(crate) changes: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-    /// Those that are there.
+    /// The ids of the existing messages that the commit will delete.
     pub(crate) kills: Vec<u64>,
     pub(crate) note: Vec<u8>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// `format` is there and holds no number.
+    /// The `format` file exists but holds no version number.
     NotAStore,
     Version(u32),
     Damaged {
@@ -74,7 +74,8 @@ pub(crate) enum Refusal {
     },
 }
 
-/// Reads the store as disk-format.md 6 says. A directory that is not a store yet holds nothing.
+/// Reads the store as "Reading a store" in disk-format.md specifies. A directory that is not yet a store has
+/// no contents.
 pub(crate) fn read(source: &dyn Source) -> Result<Held, Refusal> {
     let numbers = segment_numbers(source);
     match source.read("format") {
@@ -88,7 +89,7 @@ pub(crate) fn read(source: &dyn Source) -> Result<Held, Refusal> {
         .and_then(|file| checkpoint::read(&file))
         .map_err(|what| damaged("checkpoint", 0, what))?;
 
-    // Leftovers are not read, not even for the starts that they name.
+    // Leftover segments are not read, not even to identify starts.
     let wanted: BTreeSet<u32> = checkpoint.segments.iter().map(|listed| listed.number).collect();
     let files = numbers
         .into_iter()
@@ -112,7 +113,7 @@ pub(crate) fn read(source: &dyn Source) -> Result<Held, Refusal> {
     hold(source, state)
 }
 
-/// Section 6, step 1, for one segment of the list.
+/// Adds the live records of one segment that the checkpoint lists (step 1 of "Reading a store").
 fn take_listed<'a>(
     segments: &'a Segments,
     listed: &Listed,
@@ -132,7 +133,7 @@ fn take_listed<'a>(
     let found = if let Some(footer) = segments.footer(listed.number) {
         let lines: Vec<_> = footer.lines.iter().filter(|line| line.offset < listed.end).collect();
         for (number, line) in lines.iter().enumerate().filter(|(number, _)| !listed.is_dead(*number)) {
-            // Chosen: a start need not look at the record itself, this reader does.
+            // Interpretation: this reader also verifies the record itself, although startup need not.
             let record = footer.record(file, line).map_err(|what| damaged(&path, line.offset, what))?;
             live.push((number, record));
         }
@@ -155,7 +156,8 @@ fn take_listed<'a>(
     Ok(())
 }
 
-/// All records of a segment before the listed end, those within others included: the place of each is its number.
+/// Returns all records of a segment before its listed end, including nested ones. Each record's index is its
+/// record number.
 fn scan<'a>(segments: &'a Segments, listed: &Listed) -> Result<Vec<Record<'a>>, Refusal> {
     let mut all = Vec::new();
     let mut numbering = Some(0);
@@ -175,16 +177,16 @@ fn scan<'a>(segments: &'a Segments, listed: &Listed) -> Result<Vec<Record<'a>>, 
     Ok(all)
 }
 
-/// A part of the journal that was written without a break.
+/// A contiguous part of the journal, bounded by start groups.
 #[derive(Debug, Clone, Copy)]
 struct Piece {
     from: Spot,
     begins_with_start_group: bool,
-    /// None for the last.
+    /// The offset at which the piece ends, or `None` for the last piece.
     limit: Option<Spot>,
 }
 
-/// Section 6, step 2.
+/// Splits the journal into pieces at its start groups (step 2 of "Reading a store").
 fn pieces(segments: &Segments, position: Spot) -> Result<Vec<Piece>, Refusal> {
     let mut pieces = Vec::new();
     let mut limit = None;
@@ -193,7 +195,8 @@ fn pieces(segments: &Segments, position: Spot) -> Result<Vec<Piece>, Refusal> {
         if goes_on_from < position {
             return Err(damaged_at(spot, "a start group goes on from before the checkpoint's position"));
         }
-        // Chosen: not in the document, but nothing can go on from itself, and so the search ends.
+        // Interpretation: a start group cannot continue from itself or a later offset. This also ensures that
+        // the search terminates.
         if goes_on_from >= spot {
             return Err(damaged_at(spot, "a start group goes on from a place that is not before it"));
         }
@@ -206,18 +209,19 @@ fn pieces(segments: &Segments, position: Spot) -> Result<Vec<Piece>, Refusal> {
     Ok(pieces)
 }
 
-/// Section 6, step 3: what is carried from group to group, and from piece to piece.
+/// The state that is carried across groups and pieces while reading the journal (step 3 of "Reading a
+/// store").
 struct Journal<'a> {
     segments: &'a Segments,
-    /// The checksum of the group before.
+    /// The checksum of the previous group.
     before: u32,
-    /// The number that the next record of this segment must have, where that is known.
+    /// The expected number of the next record in this segment, if known.
     numbering: Option<u32>,
 }
 
 enum Next<'a> {
     Group(Group<'a>),
-    /// The limit is the beginning of a segment.
+    /// The piece's limit was reached at the beginning of a segment.
     Limit(Spot),
     None,
 }
@@ -230,7 +234,7 @@ impl<'a> Journal<'a> {
         Self { segments, before: checkpoint.before, numbering }
     }
 
-    /// Reads a piece and tells where it ends.
+    /// Applies the groups of a piece, and returns the offset at which it ends.
     fn read(&mut self, piece: Piece, state: &mut State<'a>) -> Result<Spot, Refusal> {
         let mut spot = piece.from;
         let mut start_group = piece.begins_with_start_group;
@@ -269,8 +273,9 @@ impl<'a> Journal<'a> {
             return Ok(Next::Group(group));
         }
         if start_group {
-            // Chosen: read to the letter this would be the end of the last piece, with what the start group limits
-            // void as well. But a start group claims what it goes on from.
+            // Interpretation: this is damage, because a start group claims the data from which it continues.
+            // Treating it as the end of the journal would silently discard everything after the start group's
+            // limit.
             return Err(damaged_at(spot, "a start group names another group before it than the one found"));
         }
         let highest = limit.map_or(u32::MAX, |limit| limit.segment);
@@ -288,7 +293,7 @@ impl<'a> Journal<'a> {
     }
 }
 
-/// Section 6, step 4.
+/// Checks that no header claims data beyond the end of the journal (step 4 of "Reading a store").
 fn check_claims(segments: &Segments, end: Spot) -> Result<(), Refusal> {
     match segments.counting_from(end).find(|header| header.claim > end) {
         None => Ok(()),
@@ -303,8 +308,9 @@ fn check_claims(segments: &Segments, end: Spot) -> Result<(), Refusal> {
     }
 }
 
-/// The records of a group; the numbers in its header must be right, nested records counted (chosen: a reader does
-/// not need them, but a second opinion may look).
+/// Parses the records of a group, and checks the record numbers in its header, counting nested records.
+///
+/// Interpretation: a reader does not need these numbers, but this one checks them anyway.
 fn records_of<'a>(group: &Group<'a>, numbering: &mut Option<u32>) -> Result<Vec<Record<'a>>, Refusal> {
     let header = &group.header;
     let Spot { segment, offset } = header.spot;
@@ -332,7 +338,8 @@ fn records_of<'a>(group: &Group<'a>, numbering: &mut Option<u32>) -> Result<Vec<
     Ok(records)
 }
 
-/// Section 6, step 5: what is left, with the bodies that lie in files. Those of dead messages may be gone.
+/// Collects the final contents, reading the body files of live messages (step 5 of "Reading a store"). The
+/// body files of deleted messages may be missing.
 fn hold(source: &dyn Source, state: State<'_>) -> Result<Held, Refusal> {
     let mut held = Held::default();
     for (id, message) in &state.messages {
@@ -380,7 +387,7 @@ fn whole(source: &dyn Source, message: &MessageRecord<'_>) -> Result<Message, Re
     })
 }
 
-/// Chosen: one number has one name; `1.seg` and `000000001.seg` are no segments.
+/// Interpretation: each number has exactly one file name, so `1.seg` and `000000001.seg` are not segments.
 fn segment_numbers(source: &dyn Source) -> BTreeSet<u32> {
     let number = |name: &str| {
         let name = name.rsplit('/').next()?;

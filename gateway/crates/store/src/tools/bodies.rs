@@ -1,13 +1,13 @@
-//! The files of long bodies, read for the tools.
+//! Lists, reads and verifies body files for the operator tools.
 
 use super::source::Source;
 use crate::StoreError;
 use crate::bodies::{BodyName, DIRECTORY, path_of};
 
-/// Bytes read at once when only the checksum counts.
+/// The read size for checksum verification.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// What is wrong with the file, if anything is.
+/// Verifies a body file. Returns a description of the problem, or `None` if the file is intact.
 pub(crate) fn fault(source: &Source, name: &BodyName) -> Result<Option<&'static str>, StoreError> {
     let Some(input) = source.open(&path_of(name.number))? else {
         return Ok(Some("a body file is missing"));
@@ -28,26 +28,26 @@ pub(crate) fn fault(source: &Source, name: &BodyName) -> Result<Option<&'static 
     Ok((checksum.finalize() != name.checksum).then_some("a body file does not match its checksum"))
 }
 
-/// The bytes of the file, if they verify.
+/// Returns the content of a body file, or `None` if it is missing or fails verification.
 pub(crate) fn read(source: &Source, name: &BodyName) -> Result<Option<Vec<u8>>, StoreError> {
     let bytes = source.read(&path_of(name.number))?;
     Ok(bytes.filter(|bytes| bytes.len() as u64 == name.length && crc32fast::hash(bytes) == name.checksum))
 }
 
-/// What is in the directory of the bodies.
+/// The entries of the `bodies` directory.
 #[derive(Debug, Default)]
 pub(crate) struct Present {
-    /// The number of each file, and its bytes.
+    /// The number and length in bytes of each body file.
     pub(crate) files: Vec<(u64, u64)>,
-    /// Names that are none of these.
+    /// The names of entries that are not body files.
     pub(crate) others: Vec<String>,
 }
 
-/// Looks what is there.
+/// Lists the `bodies` directory.
 pub(crate) fn list(source: &Source) -> Result<Present, StoreError> {
     let mut present = Present::default();
     for entry in source.list(DIRECTORY)? {
-        // Just as the store writes it: no zeros in front, no sign.
+        // Accept only names as the store writes them, without leading zeros or a sign.
         match entry.name.parse::<u64>().ok().filter(|n| !entry.is_directory && n.to_string() == entry.name) {
             Some(number) => {
                 let input = source.open(&path_of(number))?;

@@ -1,4 +1,4 @@
-//! `store check`: everything that is wrong with a stopped store or a backup, what it means and what to do.
+//! `store check`: reports every problem in a stopped store or a backup, with its impact and a remedy.
 
 use std::collections::{BTreeSet, HashSet};
 use std::path::Path;
@@ -13,83 +13,83 @@ use super::unfinished;
 use crate::format::VERSION;
 use crate::{Id, OwnerId, StoreError};
 
-/// More ids and owners than this are counted, not listed.
+/// The maximum number of ids, and of owners, that a finding lists. Any others are only counted.
 const LISTED_MAX: usize = 100;
 
 const RESTORE_OR_SALVAGE: &str =
     "restore a backup (store restore), or recover what is readable (store salvage)";
 const REST_IS_WHOLE: &str = "it is not needed: no message is affected";
 
-/// What a check has found.
+/// The result of a check.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CheckReport {
-    /// The directory.
+    /// The directory that was checked.
     pub directory: String,
-    /// Whether it is a backup.
+    /// Whether the directory is a backup.
     pub backup: bool,
-    /// What was read: segments, messages, keys, files of bodies.
+    /// The number of segments read.
     pub segments: u64,
-    /// Live messages that were read.
+    /// The number of live messages read.
     pub messages: u64,
-    /// Keys that were read.
+    /// The number of keys read.
     pub keys: u64,
-    /// Files of bodies that live messages name.
+    /// The number of body files that live messages refer to.
     pub bodies: u64,
-    /// Bytes that were read.
+    /// The number of bytes read.
     pub bytes: u64,
-    /// What is wrong, worst first.
+    /// The findings, most severe first.
     pub findings: Vec<Finding>,
 }
 
 impl CheckReport {
-    /// Whether something is lost, or a start would stop.
+    /// Returns `true` if data is lost or startup would fail.
     pub fn is_damaged(&self) -> bool {
         self.findings.iter().any(|finding| finding.severity == Severity::Damage)
     }
 }
 
-/// How bad a finding is.
+/// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// Something that is needed is not there, or a start would stop.
+    /// Required data is missing, or startup would fail.
     Damage,
-    /// Not as it was written, but nothing is lost by it.
+    /// A file differs from what was written, but no data is lost.
     Harmless,
-    /// Not wrong, but worth knowing.
+    /// Information only; not an error.
     Note,
 }
 
-/// Something that a check has found.
+/// A problem or observation that a check reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// How bad it is.
+    /// The severity of the finding.
     pub severity: Severity,
-    /// The file.
+    /// The path of the affected file.
     pub path: String,
-    /// Where in it, if it is a place.
+    /// The offset in the file, if the finding has one.
     pub offset: Option<u64>,
-    /// What was found.
+    /// A description of the finding.
     pub what: String,
-    /// What to do.
+    /// The recommended action.
     pub to_do: String,
-    /// What it means for messages.
+    /// The impact on messages.
     pub affected: Affected,
 }
 
 /// The messages that a finding affects.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Affected {
-    /// In words.
+    /// A description of the impact.
     pub meaning: String,
-    /// How many records that live, messages and others, as far as that is known.
+    /// The number of live records of any kind that are known to be affected.
     pub records: u64,
-    /// Messages that are known by id, at most a hundred.
+    /// The ids of the affected messages, where known. At most 100 are listed.
     pub ids: Vec<Id>,
-    /// Whose they are, at most a hundred.
+    /// The owners of the affected messages. At most 100 are listed.
     pub owners: Vec<OwnerId>,
 }
 
-/// Checks a store that nobody uses, or a backup. Changes nothing.
+/// Checks a stopped store or a backup, without modifying it.
 pub fn check(directory: &Path) -> Result<CheckReport, StoreError> {
     let source = Source::new(directory)?;
     let _held = source.hold()?;
@@ -143,7 +143,7 @@ impl Checker {
         });
     }
 
-    /// The version; whether there is a store that we know.
+    /// Checks the format version, and returns whether the directory holds a store that can be read.
     fn is_store(&mut self) -> Result<bool, StoreError> {
         if let Some(manifest) = self.source.manifest() {
             if manifest.format > VERSION {
@@ -166,7 +166,7 @@ impl Checker {
             self.find(Severity::Damage, "format", None, (what, to_do), all_or_nothing());
             return Ok(!no_store);
         };
-        // An empty one may also be what is left of a damaged one.
+        // An empty `format` file next to existing segments indicates damage, not an interrupted restore.
         let begun = bytes.is_empty() && self.source.list(DIRECTORY)?.is_empty();
         if begun || unfinished::is(&bytes) {
             let said = (
@@ -204,7 +204,7 @@ impl Checker {
         StoreError::Format { directory: self.report.directory.clone(), found, known: VERSION }
     }
 
-    /// In a backup every file has its checksum in the list.
+    /// Verifies each file of a backup against its length and checksum in the manifest.
     fn backup_files(&mut self) -> Result<(), StoreError> {
         let files = self.source.manifest().map(|manifest| manifest.files.clone()).unwrap_or_default();
         for file in files {
@@ -261,7 +261,7 @@ impl Checker {
                 FaultKind::Dead if self.is_sealed(survey, fault.segment) => {
                     (Severity::Harmless, "nothing: it is removed with its segment")
                 }
-                // Without a footer the groups are what a start reads.
+                // Without a footer, startup reads the groups and would fail on the damaged one.
                 FaultKind::Dead => (Severity::Damage, RESTORE_OR_SALVAGE),
                 FaultKind::Footer | FaultKind::Unread => {
                     (Severity::Harmless, "nothing: it is removed with its segment")
@@ -299,7 +299,7 @@ impl Checker {
     }
 
     fn permissions(&mut self, path: &str) -> Result<(), StoreError> {
-        // A backup is only read.
+        // A backup need not be writable.
         if self.report.backup {
             return Ok(());
         }
@@ -345,7 +345,7 @@ impl Checker {
         Ok(())
     }
 
-    /// What else is in the directory.
+    /// Checks the top-level entries of the data directory.
     fn root(&mut self) -> Result<(), StoreError> {
         if self.report.backup {
             return Ok(());
@@ -376,13 +376,13 @@ fn all_or_nothing() -> Affected {
     Affected { meaning: "startup fails here; this alone loses no message".to_owned(), ..Affected::default() }
 }
 
-/// What a fault in a segment means for the messages.
+/// Returns the impact of a segment fault on messages.
 fn affected(fault: &Fault, survey: &Survey) -> Affected {
     let mut affected = Affected::default();
     let (mut ids, mut owners) = (BTreeSet::new(), BTreeSet::new());
     for lost in &fault.lost {
         let entry = lost.head.and_then(|head| head.recovered(lost.place));
-        // What was ended behind the checkpoint is no loss.
+        // A message that was deleted after the checkpoint is not a loss.
         if entry.is_some_and(|entry| survey.contents.dead.contains(&entry.id)) {
             continue;
         }

@@ -1,4 +1,5 @@
-//! What a store holds, by the meaning of its records (disk-format.md 3), kept simple: all of it in maps.
+//! Reconstructs the contents of a store in simple in-memory maps by applying its records (see "Records" in
+//! disk-format.md).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -10,51 +11,54 @@ use crate::format::record::{Parsed, ParsedCopy};
 use crate::layout::Spot;
 use crate::{Id, KeyedChange, Place, RecoveredMessage, UnitId};
 
-/// A message that is real, or belongs to a unit that is not decided.
+/// A message that is committed, or belongs to an undecided unit.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Message {
     pub(crate) entry: RecoveredMessage,
-    /// Bytes of its record.
+    /// The length of the message's record in bytes.
     pub(crate) length: u32,
     pub(crate) file: Option<BodyName>,
     pub(crate) unit: Option<UnitId>,
-    /// What ended it, if anything did, lies behind this.
+    /// The last journal offset at which the message is known to be live. Any deletion comes after it.
     pub(crate) lived: Spot,
 }
 
-/// What was written under a unit that is not decided.
+/// The records of an undecided unit.
 #[derive(Debug, Default)]
 pub(crate) struct Unit {
     pub(crate) messages: Vec<Id>,
     pub(crate) changes: Vec<(KeyedChange, Place)>,
-    /// What its commit will kill, and the caller's note.
+    /// If the unit is prepared: the messages that its commit will delete, the caller's note, and the location
+    /// of the prepare record.
     pub(crate) prepared: Option<(Vec<Id>, Bytes, Place)>,
 }
 
-/// What a store holds.
+/// The messages, keys and undecided units of a store.
 #[derive(Debug, Default)]
 pub(crate) struct Contents {
     pub(crate) messages: BTreeMap<Id, Message>,
     pub(crate) keyed: BTreeMap<Vec<u8>, (Bytes, Place)>,
     pub(crate) units: BTreeMap<UnitId, Unit>,
-    /// Messages of which it is known that they are dead.
+    /// The messages that are known to be deleted.
     pub(crate) dead: HashSet<Id>,
-    /// Units of which it is known that they are gone: what they wrote may be copied behind that.
+    /// The units that are known to be committed. Copies of their records may appear after the commit.
     committed: HashSet<UnitId>,
     backed_out: HashSet<UnitId>,
-    /// Whether copies that were moved are taken, because no list says what lives.
+    /// Whether to apply the copies in moved records. This is necessary when no checkpoint lists the live
+    /// records.
     take_moved: bool,
-    /// Where the batch of the next records begins, at the earliest.
+    /// The earliest offset at which the batch of the next records can begin.
     pub(crate) batch: Spot,
-    /// Of each key, where its value was made or removed last. Only with `take_moved`.
+    /// The offset at which each key was last set or removed. Maintained only with `take_moved`.
     made: HashMap<Vec<u8>, Spot>,
-    /// Behind this nothing was missing so far.
+    /// The end of the latest gap in the journal. Nothing is missing between it and the current offset.
     pub(crate) gap: Option<Spot>,
-    /// Messages whose unit was taken for committed, because the record that decided it may be missing.
+    /// The messages whose unit was assumed to be committed, because its commit or back-out record may be
+    /// missing.
     pub(crate) assumed: BTreeSet<Id>,
-    /// Units that are prepared, and may have been decided since.
+    /// The prepared units that may have been committed or backed out in a gap.
     pub(crate) perhaps_decided: BTreeSet<UnitId>,
-    /// Units that a start has ended.
+    /// The number of open units that were backed out by a restart.
     pub(crate) cut_off: u64,
 }
 
@@ -63,7 +67,7 @@ impl Contents {
         Self { take_moved, ..Self::default() }
     }
 
-    /// The next record of the journal. `length` is that of the record.
+    /// Applies the next journal record, which is `length` bytes long.
     pub(crate) fn apply(&mut self, parsed: &Parsed, place: Place, length: u32) {
         match parsed {
             Parsed::Message(entry, unit, file) => self.message(*entry, length, *file, *unit, spot(place)),
@@ -84,7 +88,7 @@ impl Contents {
         }
     }
 
-    /// A record that a checkpoint's list says lives. `known` are the units that are not decided.
+    /// Adds a record that the checkpoint lists as live. `known` returns whether a unit is undecided.
     pub(crate) fn restore(
         &mut self,
         parsed: &Parsed,
@@ -102,15 +106,18 @@ impl Contents {
         }
     }
 
-    /// What is known before the journal is read: messages that are dead, and units that were backed out.
+    /// Adds the deleted messages and backed-out units that are known before the journal is replayed.
     pub(crate) fn expect(&mut self, foreseen: &Foreseen) {
         self.dead.extend(&foreseen.dead);
         self.backed_out.extend(&foreseen.backed_out);
     }
 
-    /// Something is missing before `at`, or (not `unknown`) it was known before what stood there. A unit that was not
-    /// seen behind that, and of whose end nothing stands elsewhere, was decided there if it was at all: it is taken for
-    /// committed, for what lives must not be left out.
+    /// Handles a gap in the journal that ends at `at`. `unknown` is `false` if the gap's content was read
+    /// elsewhere.
+    ///
+    /// If a unit does not appear after the gap and its outcome is recorded nowhere else, it can only have
+    /// been decided in the gap. Unless it is prepared, it is then assumed to be committed, so that no live
+    /// data is omitted.
     pub(crate) fn missing(&mut self, at: Spot, unknown: bool, foreseen: &Foreseen) {
         if unknown {
             self.gap = self.gap.max(Some(at));
@@ -122,7 +129,7 @@ impl Contents {
             if foreseen.committed.contains(&unit) {
                 self.commit(unit, at);
             } else if !unknown {
-                // Nobody has decided it there.
+                // The gap's content is known, and does not decide this unit.
             } else if written.prepared.is_some() {
                 self.perhaps_decided.insert(unit);
             } else {
@@ -132,14 +139,15 @@ impl Contents {
         }
     }
 
-    /// A unit of which only copies are there may have been decided in what is missing before them.
+    /// Handles the latest gap again, because a unit that is known only from later copies may have been
+    /// decided in it.
     fn missing_so_far(&mut self, foreseen: &Foreseen) {
         if let Some(gap) = self.gap {
             self.missing(gap, true, foreseen);
         }
     }
 
-    /// A start: what earlier ones have left open is gone.
+    /// Applies a restart, which backs out the units that earlier starts left open.
     pub(crate) fn start(&mut self, start: u32, foreseen: &Foreseen) {
         self.missing_so_far(foreseen);
         let open = self.open_units().into_iter().filter(|unit| unit.0.start() < start);
@@ -149,7 +157,8 @@ impl Contents {
         }
     }
 
-    /// The journal is read: units that are known to be committed are, whatever is missing.
+    /// Finishes the replay by committing the units that are known to be committed, even if their commit
+    /// record is missing.
     pub(crate) fn end(&mut self, at: Spot, foreseen: &Foreseen) {
         self.missing_so_far(foreseen);
         let open = self.units.keys().filter(|unit| foreseen.committed.contains(unit));
@@ -168,7 +177,8 @@ impl Contents {
         self.committed.contains(&unit) || self.backed_out.contains(&unit)
     }
 
-    /// Copies that were moved, without a list: what they are of lived where their batch begins.
+    /// Applies the copies of a moved record when there is no checkpoint. Their originals were live at the
+    /// beginning of the batch.
     fn moved(&mut self, copies: &[ParsedCopy]) {
         let mut changes: BTreeMap<UnitId, Vec<&ParsedCopy>> = BTreeMap::new();
         for copy in copies {
@@ -191,10 +201,12 @@ impl Contents {
         }
     }
 
-    /// The changes of a unit that was not decided: all that it had made, in their order.
+    /// Applies the moved key changes of an undecided unit. The copies are all of its changes up to the move,
+    /// in order.
     fn moved_changes(&mut self, unit: UnitId, copies: &[&ParsedCopy]) {
         if self.is_gone(unit) {
-            // Just before, in the same batch: they are dead, but if the originals are missing they say what was set.
+            // The unit was decided earlier in the same batch, so the copies are dead. If the originals are
+            // missing, however, the copies show which values were set.
             if self.committed.contains(&unit) {
                 for copy in copies {
                     if let Parsed::Keyed(_, change) = &copy.parsed {
@@ -216,7 +228,8 @@ impl Contents {
         written.changes = copies.chain(rest).collect();
     }
 
-    /// The value of a key, which lived where the batch begins: what was made since then is newer.
+    /// Applies a moved key value. It was live at the beginning of the batch, so any change since then takes
+    /// precedence.
     fn moved_key(&mut self, change: &KeyedChange, from: Place, to: Place) {
         let same = self.keyed.get(&change.key).is_some_and(|(_, place)| *place == from);
         let made = self.made.get(&change.key).copied();
@@ -225,7 +238,7 @@ impl Contents {
         }
     }
 
-    /// A message, or a copy of one.
+    /// Adds a message, or a moved copy of one.
     fn message(
         &mut self,
         entry: RecoveredMessage,
@@ -279,7 +292,7 @@ impl Contents {
         self.dead.insert(id);
     }
 
-    /// What the unit wrote becomes real, at this place.
+    /// Commits the unit's messages and key changes at the journal offset `at`.
     fn commit(&mut self, unit: UnitId, at: Spot) {
         if self.take_moved {
             self.committed.insert(unit);
@@ -295,7 +308,7 @@ impl Contents {
         }
     }
 
-    /// The unit is gone, with what it wrote.
+    /// Discards the unit with its messages and key changes.
     pub(crate) fn back_out(&mut self, unit: UnitId) {
         if self.take_moved {
             self.backed_out.insert(unit);
@@ -305,12 +318,13 @@ impl Contents {
         }
     }
 
-    /// The units that are not decided and not prepared.
+    /// Returns the units that are neither decided nor prepared.
     pub(crate) fn open_units(&self) -> Vec<UnitId> {
         self.units.iter().filter(|(_, unit)| unit.prepared.is_none()).map(|(id, _)| *id).collect()
     }
 
-    /// Of each message, its place; of each key too, and of each prepared unit.
+    /// Returns the numbers of the live records in each segment: messages, keys, pending key changes and
+    /// prepare records.
     pub(crate) fn places(&self) -> HashMap<u32, HashSet<u32>> {
         let mut places: HashMap<u32, HashSet<u32>> = HashMap::new();
         let messages = self.messages.values().map(|m| m.entry.place);
@@ -325,7 +339,7 @@ impl Contents {
     }
 }
 
-/// The spot of a record.
+/// Returns the journal offset of a record.
 pub(crate) fn spot(place: Place) -> Spot {
     Spot { segment: place.segment, offset: place.offset }
 }

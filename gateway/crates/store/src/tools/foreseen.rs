@@ -1,5 +1,7 @@
-//! What is known of ends before the journal is read in its order: a salvage goes on behind what is missing, and the
-//! record that decided a unit, or a copy that shows that it was decided, may stand behind that.
+//! A first pass over the journal that collects the outcomes of units and messages before the replay.
+//!
+//! A salvage continues past gaps. To handle a gap it must know whether a later record decides a unit, or a
+//! later copy shows that the unit was decided.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -12,38 +14,39 @@ use crate::format::record::Parsed;
 use crate::layout::Spot;
 use crate::{Id, Place, StoreError, UnitId};
 
-/// See the module's text.
+/// The outcomes and gaps that the first pass found.
 #[derive(Debug, Default)]
 pub(crate) struct Foreseen {
-    /// Messages that something ended which the journal does not show any more.
+    /// The messages whose deletion is recorded only outside the current journal.
     pub(super) dead: HashSet<Id>,
-    /// Units of which it is known that they were committed, but not where.
+    /// The units that are known to be committed, but whose commit record is not in the journal.
     pub(super) committed: HashSet<UnitId>,
-    /// Units that were backed out, as the journal does not show any more.
+    /// The units whose back-out is recorded only outside the current journal.
     pub(super) backed_out: HashSet<UnitId>,
-    /// Units whose end stands in the journal.
+    /// The units whose commit or back-out record is in the journal.
     decided: HashSet<UnitId>,
-    /// Where each unit was not decided yet.
+    /// The last offset at which each unit is known to be undecided.
     open_at: HashMap<UnitId, Spot>,
-    /// Of each step of the walk.
+    /// One entry for each step of the walk.
     pub(super) steps: Vec<Ahead>,
-    /// Numbers of segments that are not there, from one to another, and may have been needed.
+    /// The inclusive ranges of segment numbers that are missing and may have been needed.
     pub(super) missing: Vec<(u32, u32)>,
 }
 
-/// What is known of a step of the walk before it is taken.
+/// The information that the first pass collected about one step of the walk.
 #[derive(Debug, Default)]
 pub(super) struct Ahead {
-    /// Where the batch of its records begins, at the earliest.
+    /// The earliest offset at which the batch of this step's records can begin.
     pub(super) batch: Spot,
-    /// The start that it begins.
+    /// The start number, if this step is a start group.
     pub(super) start: Option<u32>,
-    /// Something is missing before this, at the end of the step. If it is not unknown it was read elsewhere.
+    /// A gap to handle after this step: the offset where it ends, and whether its content is unknown (`false`
+    /// if it was read elsewhere).
     pub(super) missing: Option<(Spot, bool)>,
 }
 
 impl Foreseen {
-    /// Reads the whole journal. `dropped` are segments that are not there, of which all is known.
+    /// Scans the whole journal. `dropped` holds the numbers of removed segments whose content is fully known.
     pub(super) fn look(
         &mut self,
         journal: &Journal,
@@ -83,12 +86,12 @@ impl Foreseen {
             }
             self.steps.push(ahead);
         }
-        // What the journal shows it decides in its order.
+        // The replay applies the outcomes that are in the journal, in journal order.
         self.committed.retain(|unit| !self.decided.contains(unit));
         Ok(())
     }
 
-    /// Whether something of these segments is not known.
+    /// Records the ranges that contain a segment with unknown content, and returns `true` if there are any.
     fn lacks(&mut self, missing: &[(u32, u32)], dropped: &BTreeSet<u32>) -> bool {
         let known = |(first, last): &(u32, u32)| {
             dropped.range(first..=last).count() as u64 == u64::from(last - first) + 1
@@ -99,7 +102,7 @@ impl Foreseen {
         self.missing.len() > before
     }
 
-    /// A record of the journal, whose batch begins at `batch` at the earliest.
+    /// Processes a journal record whose batch begins at or after `batch`.
     fn read(&mut self, parsed: &Parsed, place: Place, batch: Spot) {
         match parsed {
             Parsed::Message(_, Some(unit), _)
@@ -113,13 +116,13 @@ impl Foreseen {
             Parsed::Moved(copies) => {
                 for copy in copies {
                     match &copy.parsed {
-                        // Of a unit that was decided only what was committed is moved.
+                        // Compaction moves the records of a decided unit only if the unit was committed.
                         Parsed::Message(_, Some(unit), _) | Parsed::Keyed(Some(unit), _)
                             if !copy.undecided =>
                         {
                             self.committed.insert(*unit);
                         }
-                        // It may have been decided in the batch that moved it, before this.
+                        // The unit may have been decided earlier in the batch that moved this record.
                         Parsed::Message(_, Some(unit), _)
                         | Parsed::Keyed(Some(unit), _)
                         | Parsed::Prepare { unit, .. } => self.open(*unit, batch),
@@ -131,7 +134,7 @@ impl Foreseen {
         }
     }
 
-    /// A record of a segment that was dropped: nothing in it lives.
+    /// Collects the outcomes from a record of a removed segment. Such a segment has no live records.
     pub(crate) fn dropped(&mut self, parsed: &Parsed) {
         match parsed {
             Parsed::Commit { unit, kills, .. } => {
@@ -144,12 +147,12 @@ impl Foreseen {
         }
     }
 
-    /// Whether the end of the unit stands in the journal, or is known.
+    /// Returns `true` if the journal decides the unit, or the unit is known to be committed.
     pub(super) fn is_decided(&self, unit: UnitId) -> bool {
         self.decided.contains(&unit) || self.committed.contains(&unit)
     }
 
-    /// Whether the end of the unit may have stood in what is missing before `at`.
+    /// Returns `true` if the unit may have been decided in the gap that ends at `at`.
     pub(super) fn may_end(&self, unit: UnitId, at: Spot) -> bool {
         !self.decided.contains(&unit) && self.open_at.get(&unit).is_none_or(|open| *open < at)
     }
@@ -160,20 +163,20 @@ impl Foreseen {
     }
 }
 
-/// The last record that is lost and may have ended something.
+/// Returns the offset of the last lost record that may have deleted a message or decided a unit.
 fn last_end(records: &Records) -> Option<Spot> {
     let ends = |lost: &&Lost| lost.head.is_none_or(|head| head.recovered(lost.place).is_none());
     records.lost.iter().filter(ends).map(|lost| spot(lost.place)).max()
 }
 
-/// Numbers behind `from` up to `to` of segments that are not there, from one to another.
+/// Returns the inclusive ranges of missing segment numbers that are above `from` and at most `to`.
 fn missing_between(journal: &Journal, from: u32, to: u32) -> Vec<(u32, u32)> {
     let mut missing = Vec::new();
     let mut next = u64::from(from) + 1;
     let there = journal.segments.range(from..=to.max(from)).map(|(number, _)| u64::from(*number));
     for number in there.filter(|number| *number > u64::from(from)).chain([u64::from(to) + 1]) {
         if next < number {
-            // Both are numbers of segments.
+            // Both values are segment numbers, so they fit in a `u32`.
             missing.push((next as u32, (number - 1) as u32));
         }
         next = number + 1;
@@ -181,12 +184,12 @@ fn missing_between(journal: &Journal, from: u32, to: u32) -> Vec<(u32, u32)> {
     missing
 }
 
-/// Follows where batches begin: one has one group in each segment.
+/// Tracks where the current batch begins. A batch has one group in each segment that it spans.
 #[derive(Debug, Default)]
 struct Batches {
     at: Spot,
     segment: u32,
-    /// Something is missing before the next group.
+    /// Whether a gap precedes the next group.
     is_broken: bool,
 }
 

@@ -1,7 +1,7 @@
 //! Copies of a backup that share its files through hard links.
 //!
-//! An incremental backup never changes a file: it adds new ones and removes obsolete ones. A linked copy therefore keeps
-//! its content, and takes space only for the files that the backup has dropped since.
+//! An incremental backup never changes a file: it adds new ones and removes obsolete ones. A linked copy
+//! therefore keeps its content, and takes space only for the files that the backup has dropped since.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -14,7 +14,8 @@ use crate::files::real::RealFiles;
 use crate::files::{Files, failed};
 use crate::{StoreError, bodies};
 
-/// Makes `to` a complete backup with the content of the backup in `from`. Without hard links, the files are copied.
+/// Creates a complete backup in `to` by hard-linking the files of the backup in `from`. Files that cannot be
+/// linked are copied.
 #[doc(hidden)]
 pub fn link_backup(from: &Path, to: &Path) -> Result<(), StoreError> {
     let list = Manifest::load(from)?.ok_or_else(|| StoreError::Io {
@@ -36,7 +37,8 @@ pub fn link_backup(from: &Path, to: &Path) -> Result<(), StoreError> {
     snapshot::write_list(&files, &list)
 }
 
-/// Deletes a backup. Its manifest goes first, so that an interruption leaves nothing that looks complete.
+/// Deletes a backup. The manifest is removed first, so that an interruption leaves nothing that looks
+/// complete.
 #[doc(hidden)]
 pub fn remove_backup(directory: &Path) -> io::Result<()> {
     match fs::remove_file(directory.join(manifest::NAME)) {

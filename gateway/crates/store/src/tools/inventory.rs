@@ -1,5 +1,5 @@
-//! The inventory of a data directory: every entry at its top level, and what the tools do with it. Backup, restore,
-//! salvage and check all use this list, so a new file in the data directory needs a row here.
+//! The inventory of a data directory: every entry at its top level, and what the tools do with it. Backup,
+//! restore, salvage and check all use this list, so a new file in the data directory needs a row here.
 
 use std::path::Path;
 
@@ -9,31 +9,32 @@ use super::survey::CHECKPOINT;
 use super::{restore, salvage, unfinished};
 use crate::{StoreError, bodies};
 
-/// The file with the users of the queue manager.
+/// The file that holds the queue manager's users.
 pub const USERS_FILE: &str = "users.toml";
-/// The operators of the admin API.
+/// The file that holds the operators of the admin API.
 pub const OPERATORS_FILE: &str = "operators.toml";
-/// The file with operations that the next start applies before it serves anybody.
+/// The file that holds operations to apply at the next startup, before any client is served.
 pub const REPLAY_FILE: &str = "replay.json";
 /// The Unix socket of the admin API.
 #[doc(hidden)]
 pub const ADMIN_SOCKET: &str = "admin.sock";
-/// The record of the last successful backup.
+/// The file that records the last successful backup.
 #[doc(hidden)]
 pub const LAST_BACKUP_FILE: &str = "last-backup.json";
-/// The directory that a new file system already contains.
+/// The directory that a newly created file system already contains.
 pub(crate) const LOST_AND_FOUND: &str = "lost+found";
 
-/// What the tools do with an entry.
+/// How the tools treat an entry of the data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
     /// Part of the store, which the tools read record by record.
     Store,
-    /// State beside the store. It is always replaced atomically, so it is copied as a whole.
+    /// State that is kept outside the store. It is always replaced atomically, so it is copied as a whole
+    /// file.
     Copied,
-    /// A start makes it again, or does not need it.
+    /// Recreated at startup, or not needed.
     Derived,
-    /// Deliberately not copied, for this reason.
+    /// Deliberately not copied, for the given reason.
     LeftOut(&'static str),
     /// The temporary file of an atomic replacement.
     Temporary,
@@ -64,7 +65,7 @@ const INVENTORY: &[(&str, Role)] = &[
     ("audit-access.jsonl", AUDIT),
 ];
 
-/// Returns the role of an entry, or `None` if the product does not make it.
+/// Returns the role of an entry, or `None` if the gateway does not create it.
 pub(super) fn role(name: &str) -> Option<Role> {
     let find = |name: &str| INVENTORY.iter().find(|(known, _)| *known == name).map(|(_, role)| *role);
     find(name).or_else(|| match name.rsplit_once('.')? {
@@ -73,7 +74,7 @@ pub(super) fn role(name: &str) -> Option<Role> {
     })
 }
 
-/// Returns whether a directory is missing, or holds no more than a new file system does.
+/// Returns `true` if the directory is missing, or contains nothing except `lost+found`.
 pub(super) fn is_empty(directory: &Path) -> std::io::Result<bool> {
     match std::fs::read_dir(directory) {
         Ok(mut entries) => {
@@ -89,22 +90,22 @@ fn copied() -> impl Iterator<Item = &'static str> {
     INVENTORY.iter().filter(|(_, role)| *role == Role::Copied).map(|(name, _)| *name)
 }
 
-/// Whether this is the name under which a backup stores a file of the top level: `NAME` or `NAME-N`.
+/// Returns `true` if a backup stores a top-level file under this name: `NAME` or `NAME-N`.
 pub(super) fn is_stored_name(name: &str) -> bool {
     let numbered = name.rsplit_once('-').filter(|(_, number)| number.parse::<u32>().is_ok());
     let name = numbered.map_or(name, |(name, _)| name);
     name == CHECKPOINT || role(name) == Some(Role::Copied)
 }
 
-/// Reads those of the copied files that exist.
+/// Reads each existing file that has the role `Copied`.
 pub(super) fn read_copied(
     source: &Source,
 ) -> impl Iterator<Item = (&'static str, Result<Vec<u8>, StoreError>)> {
     copied().filter_map(|name| Some((name, source.read(name).transpose()?)))
 }
 
-/// Names what a backup or a salvage of `directory` does not copy, each as `NAME: reason`. That includes entries which
-/// the product did not make, if the directory can be listed.
+/// Lists the entries of `directory` that a backup or salvage does not copy, each as `NAME: reason`. If the
+/// directory can be listed, this includes entries that the gateway did not create.
 pub fn left_out(directory: &Path) -> Vec<String> {
     let mut lines: Vec<String> = INVENTORY
         .iter()

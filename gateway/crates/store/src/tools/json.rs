@@ -1,8 +1,8 @@
-//! Just as much JSON as a list needs that is written beside a store: objects of texts, numbers and lists.
+//! A minimal JSON writer for the salvage report: strings and arrays.
 
 use std::io::{self, Write};
 
-/// A text in quotes.
+/// Returns `value` as a quoted and escaped JSON string.
 pub(crate) fn text(value: &str) -> String {
     let mut out = String::with_capacity(value.len() + 2);
     out.push('"');
@@ -18,7 +18,7 @@ pub(crate) fn text(value: &str) -> String {
     out
 }
 
-/// A list in brackets, an element a line.
+/// Writes a named JSON array with one element per line.
 pub(crate) fn list<T>(
     out: &mut impl Write,
     name: &str,

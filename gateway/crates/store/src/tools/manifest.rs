@@ -1,7 +1,7 @@
-//! The list of a backup: which files it consists of, under which paths they belong into a data directory, and their
-//! checksums. It is written last, so what has none is not a backup.
+//! The manifest of a backup: its files, their paths in a data directory, and their checksums. The manifest is
+//! written last, so a directory without one is not a backup.
 //!
-//! Lines of words, so that a person can read it: the last one is the checksum of all before it.
+//! The format is human-readable text. The last line holds the checksum of all preceding lines.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -9,23 +9,23 @@ use std::path::Path;
 use crate::StoreError;
 use crate::layout::Spot;
 
-/// The file in the directory of a backup.
+/// The name of the manifest in the backup directory.
 pub(crate) const NAME: &str = "manifest";
-/// Being written.
+/// The temporary name of a manifest that is being written.
 pub(crate) const NEW: &str = "manifest.new";
 
 const MAGIC: &str = "mqe-store-backup 1";
-/// A line is below 100 bytes: more files than a disk has.
+/// The maximum size of a manifest. At under 100 bytes per line, this allows more files than a disk holds.
 const BYTES_MAX: u64 = 1 << 30;
 
-/// What a backup consists of.
+/// The description of a backup and its files.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Manifest {
     /// The version of the store's format.
     pub(crate) format: u32,
-    /// When it was made, in milliseconds since 1970.
+    /// The time of the backup, in milliseconds since 1970.
     pub(crate) time_ms: u64,
-    /// The start that was running, or had been.
+    /// The store's current or most recent start number at the time of the backup.
     pub(crate) start: u32,
     /// The checkpoint's position.
     pub(crate) position: Spot,
@@ -35,16 +35,16 @@ pub(crate) struct Manifest {
 /// A file of a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Stored {
-    /// Its path in the data directory.
+    /// The file's path in the data directory.
     pub(crate) path: String,
-    /// Its path in the backup.
+    /// The file's path in the backup.
     pub(crate) stored: String,
     pub(crate) length: u64,
     pub(crate) checksum: u32,
 }
 
 impl Manifest {
-    /// The list in the directory of a backup; none if there is none.
+    /// Loads the manifest of the backup in `root`. Returns `None` if there is no manifest.
     pub(crate) fn load(root: &Path) -> Result<Option<Self>, StoreError> {
         let path = root.join(NAME);
         let failed = |error: std::io::Error| StoreError::Io {
@@ -71,7 +71,7 @@ impl Manifest {
 
     pub(crate) fn encode(&self) -> String {
         let mut text = format!("{MAGIC}\nformat {}\ntime_ms {}\n", self.format, self.time_ms);
-        // A String takes everything that is written to it.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(text, "start {}", self.start);
         let _ = writeln!(text, "position {} {}", self.position.segment, self.position.offset);
         for Stored { path, stored, length, checksum } in &self.files {
@@ -114,7 +114,7 @@ impl Stored {
         let (path, stored) = (words.next()?, words.next()?);
         let (length, checksum) = (words.next()?.parse().ok()?, words.next()?);
         let checksum = u32::from_str_radix(checksum, 16).ok()?;
-        // It comes from outside: it must not lead out of the directory.
+        // The manifest is untrusted input, so its paths must not escape the directory.
         let inside = |path: &str| {
             !path.is_empty() && path.split('/').all(|part| !part.is_empty() && part != "." && part != "..")
         };

@@ -1,8 +1,9 @@
-//! Old content that lies where nothing reads it: segments kept to be written again, and what a segment held when it was
-//! another one. Whatever was written there is dead, but it tells what was ended.
+//! Reads stale groups that startup ignores: those in spare segment files, and those left over in recycled
+//! segments. All their records are dead, but they show which messages were deleted and which units were
+//! decided.
 //!
-//! Groups that a start has cut off may be among it, and those say nothing. So a group counts only where its own start
-//! claims that it is on disk.
+//! They may include groups that a recovery discarded, which must be ignored. A group is therefore used only
+//! if a header of the same start claims that it was synced.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,13 +16,14 @@ use crate::format::group::{GroupHeader, HEADER};
 use crate::layout::Spot;
 use crate::{Place, StoreError};
 
-/// Groups of old content in one file, each verified.
+/// The verified stale groups of one file.
 struct Old {
     segment: Segment,
     groups: Vec<GroupHeader>,
 }
 
-/// Reads it all. Gives the numbers of segments that are there as a whole.
+/// Adds the outcomes in all stale groups to `foreseen`. Returns the numbers of the removed segments that were
+/// found complete.
 pub(crate) fn read(
     source: &Source,
     journal: &Journal,
@@ -55,7 +57,7 @@ pub(crate) fn read(
         for header in groups.iter().filter(claimed) {
             let Spot { segment: number, offset } = header.spot;
             segment.number = number;
-            // One after the other from the beginning on.
+            // Track how far the groups are contiguous from offset 0.
             let end = at.entry(number).or_default();
             if *end == offset {
                 *end = header.end().offset;
@@ -75,13 +77,13 @@ pub(crate) fn read(
     Ok(whole)
 }
 
-/// The groups in a file that are not of the segment with the number `own`.
+/// Returns the verified groups in a file that do not belong to segment `own`.
 fn groups(journal: &Journal, mut segment: Segment, own: Option<u32>) -> Result<Old, StoreError> {
     let decode = |segment: &Segment, offset: u64| -> Result<Option<GroupHeader>, StoreError> {
         let bytes = segment.input.read(offset, HEADER as usize)?;
         Ok(GroupHeader::decode(&bytes).map(|decoded| decoded.0))
     };
-    // At its beginning can be nothing that somebody else wrote.
+    // The header at offset 0 can be trusted, because a message body is never stored there.
     let first = decode(&segment, 0)?.map(|header| (header.start, header.nonce));
     let mut groups = Vec::new();
     let mut offset = 0;

@@ -1,4 +1,4 @@
-//! What can be seen of a data directory without reading it.
+//! Queries about a data directory that do not start the store.
 
 use std::fs::{File, TryLockError};
 use std::io;
@@ -10,18 +10,21 @@ use super::stat::known_format;
 use super::survey::{Options, survey};
 use crate::StoreError;
 
-/// Whether this is a data directory: one that has been started on, if only to be made. A backup is none.
+/// Returns `true` if `directory` is a data directory, even one whose first startup only began to create it. A
+/// backup is not a data directory.
 pub fn is_data_directory(directory: &Path) -> bool {
     let has = |name: &str| directory.join(name).exists();
     (has("format") || (has(LOCK) && has("journal"))) && !has(manifest::NAME)
 }
 
-/// Whether somebody uses the data directory. It takes a shared lock and gives it back at once, so that two who ask do not
-/// see each other, and a start that comes in between tries again.
+/// Returns `true` if a process is using the data directory.
+///
+/// This takes a shared lock and releases it immediately, so concurrent callers do not affect each other. A
+/// startup that collides with the lock retries.
 pub fn is_in_use(directory: &Path) -> io::Result<bool> {
     let file = match File::open(directory.join(LOCK)) {
         Ok(file) => file,
-        // Whoever used the directory would have made it.
+        // Any process that used the directory would have created the lock file.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         Err(error) => return Err(error),
     };
@@ -32,7 +35,8 @@ pub fn is_in_use(directory: &Path) -> io::Result<bool> {
     }
 }
 
-/// Refuses a data directory whose format a start would refuse. Reads only the version, and takes no lock.
+/// Returns an error if startup would reject the data directory's format. Reads only the version, and takes no
+/// lock.
 pub fn check_format(directory: &Path) -> Result<(), StoreError> {
     if directory.join("format").exists() {
         known_format(&Source::new(directory)?, directory)?;
@@ -40,7 +44,7 @@ pub fn check_format(directory: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// The value of a key in a store that nobody uses. Reads all of it.
+/// Returns the value of a key in a stopped store. This reads the whole store.
 pub fn value_of(directory: &Path, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
     let source = Source::new(directory)?;
     let _held = source.hold()?;

@@ -1,21 +1,21 @@
-//! How far the tools of this process have come, for whoever shows it. A command line runs one of them at a time; so these
-//! are counters of the process, like those of an operating system.
+//! Progress counters for the operator tools. They are process-wide, because a command runs only one tool at a
+//! time.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 static READ: AtomicU64 = AtomicU64::new(0);
 static WRITTEN: AtomicU64 = AtomicU64::new(0);
 
-/// What the tools of this process have done so far, all together.
+/// The total I/O of all tools in this process so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Progress {
-    /// Bytes of stores and backups that were read; some are read twice.
+    /// The number of bytes read from stores and backups. Some bytes are read twice.
     pub read_bytes: u64,
-    /// Bytes of stores and backups that were written.
+    /// The number of bytes written to stores and backups.
     pub written_bytes: u64,
 }
 
-/// How far they are.
+/// Returns the current values of the progress counters.
 pub fn progress() -> Progress {
     let [read_bytes, written_bytes] = [&READ, &WRITTEN].map(|counter| counter.load(Ordering::Relaxed));
     Progress { read_bytes, written_bytes }

@@ -1,4 +1,4 @@
-//! A new store that is filled with what was saved, through the journal itself.
+//! Builds a new store from salvaged data, using the normal journal writer.
 
 use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -14,16 +14,16 @@ use crate::format::checkpoint::Checkpoint;
 use crate::{Batch, Journal, KeyedChange, NewMessage, OpenOptions, Position, Prepare, Store, StoreError};
 use crate::{Stored, UnitId, Watch};
 
-/// Bytes handed over at once.
+/// The size at which a batch is submitted.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// A store that is being filled.
+/// A new store that is being filled with salvaged data.
 #[derive(Debug)]
 pub(crate) struct Rebuild {
     journal: Box<Journal>,
     told: Arc<Told>,
     batch: Batch,
-    /// Bytes of bodies that the batch keeps beside its records.
+    /// The total size of the body files that the current batch refers to.
     file_bytes: usize,
 }
 
@@ -63,8 +63,8 @@ impl Watch for Told {
 }
 
 impl Rebuild {
-    /// Makes an empty store whose first start comes behind `start`, so that no old id is given again and new order
-    /// keys follow the old ones.
+    /// Creates an empty store whose first start number is above `start`, so that no old id is reused and new
+    /// order keys sort after the old ones.
     pub(crate) fn new(directory: &Path, start: u32) -> Result<Self, StoreError> {
         let files = RealFiles::new(directory);
         files.make_directory("").map_err(failed(&files, "create", ""))?;
@@ -80,7 +80,7 @@ impl Rebuild {
         let watch = Arc::clone(&told) as Arc<dyn Watch>;
         let options = OpenOptions { index: false, ..OpenOptions::new(directory, watch) };
         let (journal, _) = Journal::open(options)?;
-        // Who opens it next must not take it for a whole one.
+        // Mark the store as unfinished, so that it cannot be opened as a complete one.
         unfinished::begin(&files)?;
         let mut journal = Box::new(journal);
         let batch = journal.begin();
@@ -112,7 +112,7 @@ impl Rebuild {
         self.journal.body_files().write(bytes)
     }
 
-    /// Everything is durable, and the store is closed. It still is an unfinished one.
+    /// Makes all data durable and closes the store. The directory is still marked as unfinished.
     pub(crate) fn finish(mut self) -> Result<(), StoreError> {
         self.flush()?;
         self.journal.close()
@@ -123,7 +123,7 @@ impl Rebuild {
     }
 
     fn flush(&mut self) -> Result<(), StoreError> {
-        // Nobody is told of a batch with nothing in it.
+        // An empty batch causes no durability notification, so there is nothing to wait for.
         if self.batch.is_empty() {
             return Ok(());
         }

@@ -1,4 +1,5 @@
-//! `store restore`: a data directory from a backup, and what that means for once and once only (exactly-once.md#general-rules).
+//! `store restore`: creates a data directory from a backup, and reports the consequences for exactly-once
+//! delivery (exactly-once.md#general-rules).
 
 use std::path::Path;
 
@@ -14,38 +15,39 @@ use crate::files::real::RealFiles;
 use crate::files::{Files, failed};
 use crate::format::VERSION;
 
-/// The empty file that makes the first start take a new identity (disk-format.md 1).
+/// The empty marker file that gives the store a new identity at its first startup (see "Files" in
+/// disk-format.md).
 pub(crate) const RESTORED: &str = "restored";
-/// Bytes copied at once.
+/// The size of each read and write while copying.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// What a restore has done.
+/// The result of a restore.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RestoreReport {
-    /// Where the store is.
+    /// The directory of the restored store.
     pub to: String,
-    /// When the backup was made, in milliseconds since 1970.
+    /// The time of the backup, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The start of the store at that time.
+    /// The store's start number at the time of the backup.
     pub start: u32,
-    /// The checkpoint's position, for people.
+    /// The checkpoint's position, formatted for display.
     pub position: String,
-    /// Files, and their bytes.
+    /// The number of files restored.
     pub files: u64,
-    /// Bytes that were written.
+    /// The number of bytes written.
     pub bytes: u64,
-    /// What it means.
+    /// The consequences of the restore, as text for the operator.
     pub meaning: Vec<String>,
-    /// What to do.
+    /// The next steps for the operator.
     pub to_do: Vec<String>,
 }
 
-/// Makes a data directory in `to`, which is not there or empty, of the backup in `from`.
+/// Restores the backup in `from` into `to`, which must be missing or empty.
 pub fn restore(from: &Path, to: &Path) -> Result<RestoreReport, StoreError> {
     verified(from, to, |source, manifest| write(source, manifest, &RealFiles::new(to)))
 }
 
-/// Returns what [`restore`] would, without writing anything.
+/// Returns the report that [`restore`] would return, without writing anything.
 #[doc(hidden)]
 pub fn predict_restore(from: &Path, to: &Path) -> Result<RestoreReport, StoreError> {
     verified(from, to, |_, manifest| {
@@ -90,7 +92,7 @@ fn verified(
     })
 }
 
-/// Refuses a directory with something in it.
+/// Returns an error unless the directory is missing or empty.
 pub(crate) fn must_be_empty(to: &Path, action: &'static str) -> Result<(), StoreError> {
     let refuse = |error: String| Err(StoreError::Io { action, path: to.display().to_string(), error });
     match inventory::is_empty(to) {
@@ -105,7 +107,7 @@ pub(crate) fn must_be_empty(to: &Path, action: &'static str) -> Result<(), Store
     }
 }
 
-/// Refuses a directory that could not be created or written to.
+/// Returns an error if the directory could not be created or written to.
 pub(super) fn must_be_writable(to: &Path, action: &'static str) -> Result<(), StoreError> {
     let existing = to.ancestors().find(|part| part.exists()).unwrap_or(Path::new("."));
     rustix::fs::access(existing, rustix::fs::Access::WRITE_OK).map_err(|error| StoreError::Io {
@@ -115,7 +117,7 @@ pub(super) fn must_be_writable(to: &Path, action: &'static str) -> Result<(), St
     })
 }
 
-/// Reads a file of the backup piece by piece, and compares its checksum at the end.
+/// Reads a file of the backup in chunks, passing each to `take`, and verifies the checksum at the end.
 fn verify(
     source: &Source,
     file: &Stored,
@@ -145,7 +147,7 @@ fn verify(
     Ok(())
 }
 
-/// Writes everything, the version last: what is cut off before is no store, and a start refuses it.
+/// Writes all files, and the format version last, so that startup rejects an interrupted restore.
 pub(super) fn write(source: &Source, manifest: &Manifest, to: &dyn Files) -> Result<u64, StoreError> {
     to.make_directory("").map_err(failed(to, "create", ""))?;
     unfinished::begin(to)?;
@@ -171,7 +173,7 @@ pub(super) fn write(source: &Source, manifest: &Manifest, to: &dyn Files) -> Res
     Ok(bytes)
 }
 
-/// Makes the next start take a new identity.
+/// Writes the marker that gives the store a new identity at its next startup.
 pub(crate) fn mark_restored(to: &dyn Files) -> Result<(), StoreError> {
     let file = to.create(RESTORED, 0).map_err(failed(to, "create", RESTORED))?;
     file.sync().map_err(failed(to, "sync", RESTORED))?;

@@ -1,9 +1,12 @@
-//! `store salvage`: a new store of what can still be read, and a list of what was saved, lost and is doubtful.
+//! `store salvage`: builds a new store from the readable data, and reports which messages were saved, lost or
+//! are doubtful.
 //!
-//! What lives is decided by the checkpoint's list if there is one, else by the whole journal: what it says was ended is
-//! ended. A message is doubtful when the record that ended it may be among what is lost, or is in a segment that is not
-//! there; or when the record is that would have decided its unit. Such a unit is taken for committed: that a message is
-//! doubled can be found and put right, that one is gone cannot. A unit that is prepared stays so.
+//! The checkpoint, if there is one, determines which records are live. Otherwise the whole journal is
+//! replayed, and every deletion in it is applied.
+//!
+//! A message is doubtful if its deletion, or the record that decided its unit, may be in a damaged range or a
+//! missing segment. Such a unit is assumed to be committed, because a duplicate can be found and corrected
+//! but a lost message cannot. A prepared unit stays prepared.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::{BufWriter, Write};
@@ -24,68 +27,68 @@ use crate::files::{Files, failed};
 use crate::format::{VERSION, record};
 use crate::{Id, KeyedChange, Kill, NewMessage, OwnerId, Prepare, StoreError, UnitId, bodies};
 
-/// The list, in the new data directory.
+/// The name of the report file in the new data directory.
 pub(crate) const LIST: &str = "salvage.json";
 
-/// What a salvage has done.
+/// The result of a salvage.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SalvageReport {
-    /// What was read.
+    /// The directory that was read.
     pub from: String,
-    /// The new store.
+    /// The directory of the new store.
     pub to: String,
-    /// Each message that was saved, those of prepared units included.
+    /// The saved messages, including those of prepared units.
     pub saved: Vec<Saved>,
-    /// Keys that were saved.
+    /// The number of keys saved.
     pub keys: u64,
-    /// Prepared units that were saved.
+    /// The number of prepared units saved.
     pub prepared: u64,
-    /// Units that were never decided: what they wrote was never real.
+    /// The number of units that were discarded because they were never decided.
     pub undecided: u64,
-    /// Places at which something is lost.
+    /// The locations at which data was lost.
     pub lost: Vec<LostPart>,
-    /// What is perhaps not as it should be; the messages are among those that were saved.
+    /// The saved messages whose state is uncertain.
     pub doubtful: Vec<Doubt>,
-    /// What to know before the store is used.
+    /// Notes for the operator to read before using the new store.
     pub notes: Vec<String>,
 }
 
 /// A message that was saved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Saved {
-    /// Its id in the old store.
+    /// The message's id in the old store.
     pub id: Id,
-    /// Its id in the new one.
+    /// The message's id in the new store.
     pub new_id: Id,
-    /// Whose it is.
+    /// The message's owner.
     pub owner: OwnerId,
 }
 
-/// A place at which something is lost.
+/// A location at which data was lost.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LostPart {
-    /// The file.
+    /// The path of the file.
     pub path: String,
-    /// Where in it.
+    /// The offset in the file.
     pub offset: u64,
-    /// What was found there.
+    /// A description of the damage.
     pub what: String,
-    /// Which records of the segment, if that is known.
+    /// The numbers of the lost records in the segment, if known.
     pub records: String,
-    /// Messages that are known by id.
+    /// The ids of the lost messages, where known.
     pub ids: Vec<Id>,
-    /// Whose these are.
+    /// The owners of the messages in `ids`.
     pub owners: Vec<OwnerId>,
 }
 
-/// A message that is perhaps not as it should be.
+/// A saved message that may already have been deleted, or whose unit has an uncertain outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Doubt {
-    /// Its id in the old store.
+    /// The message's id in the old store.
     pub id: Id,
-    /// Whose it is.
+    /// The message's owner.
     pub owner: OwnerId,
-    /// Why.
+    /// The reason why the message is doubtful.
     pub why: &'static str,
 }
 
@@ -94,7 +97,7 @@ const MAY_BE_UNDECIDED: &str = "possibly never committed: the record that ended 
 const MAY_BE_DECIDED: &str =
     "possibly already resolved: the record that ended its prepared unit of work may be lost";
 
-/// Saves what can be read of the store in `from` into a new store in `to`, which is not there or empty.
+/// Copies the readable data of the store in `from` into a new store in `to`, which must be missing or empty.
 pub fn salvage(from: &Path, to: &Path) -> Result<SalvageReport, StoreError> {
     let source = Source::new(from)?;
     let _held = source.hold()?;
@@ -112,7 +115,7 @@ pub fn salvage(from: &Path, to: &Path) -> Result<SalvageReport, StoreError> {
     Ok(report)
 }
 
-/// Returns what [`salvage`] would, without writing anything. The messages get no new ids.
+/// Returns the report that [`salvage`] would return, without writing anything. The messages get no new ids.
 #[doc(hidden)]
 pub fn predict_salvage(from: &Path, to: &Path) -> Result<SalvageReport, StoreError> {
     let source = Source::new(from)?;
@@ -132,7 +135,7 @@ pub fn predict_salvage(from: &Path, to: &Path) -> Result<SalvageReport, StoreErr
     Ok(report)
 }
 
-/// Checks the target and reads the store. Returns where to build the new one, what was read, and the report so far.
+/// Checks the target and reads the store. Returns the staging directory, the survey and a partial report.
 fn examine(source: &Source, from: &Path, to: &Path) -> Result<(PathBuf, Survey, SalvageReport), StoreError> {
     must_be_empty(to, "salvage into")?;
     let directory = building(to)?;
@@ -150,7 +153,8 @@ fn examine(source: &Source, from: &Path, to: &Path) -> Result<(PathBuf, Survey, 
     Ok((directory, survey, report))
 }
 
-/// Where it is built: a half-filled store must not be taken for one.
+/// Returns the staging directory for the new store, so that a partial store is never mistaken for a complete
+/// one.
 fn building(to: &Path) -> Result<PathBuf, StoreError> {
     // An existing directory may be a mount point, which a rename cannot replace.
     if to.exists() {
@@ -171,7 +175,7 @@ fn building(to: &Path) -> Result<PathBuf, StoreError> {
     Ok(path)
 }
 
-/// Copies the files beside the store, if there is a target. One that cannot be read is reported as lost.
+/// Copies the gateway's other state files, if there is a target. An unreadable file is reported as lost.
 fn copy_files(source: &Source, to: Option<&dyn Files>, report: &mut SalvageReport) -> Result<(), StoreError> {
     for (name, bytes) in inventory::read_copied(source) {
         match bytes {
@@ -218,7 +222,7 @@ fn lost_parts(source: &Source, survey: &Survey, report: &mut SalvageReport) {
         if !journal && !live {
             continue;
         }
-        // One that is there after all was copied, or moved.
+        // A message that was recovered anyway has another copy, in a start group or a moved record.
         let gone = |id: &Id| !survey.contents.messages.contains_key(id) && !survey.contents.dead.contains(id);
         let entries = fault.lost.iter().filter_map(|lost| lost.head?.recovered(lost.place));
         let entries: Vec<_> = entries.filter(|entry| gone(&entry.id)).collect();
@@ -234,7 +238,7 @@ fn lost_parts(source: &Source, survey: &Survey, report: &mut SalvageReport) {
     }
 }
 
-/// What a message consists of.
+/// The envelope and body of a message.
 struct Content {
     envelope: Bytes,
     inline: Bytes,
@@ -278,7 +282,7 @@ impl Reader<'_> {
     }
 }
 
-/// Writes what the old store held into the new one.
+/// Writes the contents of the old store into the new one.
 fn fill(
     source: &Source,
     survey: &Survey,
@@ -405,7 +409,7 @@ fn notes(source: &Source, survey: &Survey, report: &mut SalvageReport) {
         .push("Keep the damaged directory, and never start it again once this store was started.".to_owned());
 }
 
-/// Writes the list, marks the store as a restored one and gives it its name.
+/// Writes the report file, marks the store as restored, and moves it to `to`.
 fn finish(directory: &Path, to: &Path, report: &SalvageReport) -> Result<(), StoreError> {
     let failed = |action: &'static str, path: &Path| {
         let path = path.display().to_string();
@@ -431,7 +435,8 @@ fn finish(directory: &Path, to: &Path, report: &SalvageReport) -> Result<(), Sto
     synced.map_err(failed("sync", parent))
 }
 
-/// Moves a finished store into its parent. The version comes last, because it replaces the mark of an unfinished store.
+/// Moves a finished store into its parent directory. The `format` file is moved last, because it replaces the
+/// marker of an unfinished store.
 fn move_up(directory: &Path, parent: &Path) -> std::io::Result<()> {
     let entries: Vec<_> = std::fs::read_dir(directory)?.collect::<Result<_, _>>()?;
     for entry in entries.iter().filter(|entry| entry.file_name() != unfinished::FORMAT) {

@@ -1,8 +1,11 @@
-//! One segment, read with tolerance: its groups, its footer, and what of a damaged group still verifies.
+//! Reads one segment while tolerating damage: its groups, its footer, and the intact records of a damaged
+//! group.
 //!
-//! A record has no mark of its own, and a body may hold the image of a record. So after a damaged one the next is
-//! looked for only where a footer's line says, where the damaged one says it ends, or where the rest of the group adds
-//! up to just the number of records that its header says.
+//! Records have no magic number, and a body may contain bytes that look like a record. After a damaged
+//! record, reading therefore resumes only at one of these offsets:
+//! - an offset that a footer line gives
+//! - the end of the damaged record according to its length field
+//! - an offset from which the rest of the group has exactly the number of records that the header requires
 
 use super::source::{Input, Source};
 use crate::files::File;
@@ -12,43 +15,43 @@ use crate::format::record::{self, Head, Parsed};
 use crate::format::{BLOCK, Cursor};
 use crate::{Place, StoreError};
 
-/// Bytes read at once when looking for headers.
+/// The read size when scanning for group headers.
 const SCAN_BYTES: usize = 1 << 20;
 
-/// The path of a segment.
+/// Returns the path of a segment file.
 pub(crate) fn path_of(number: u32) -> String {
     format!("{DIRECTORY}/{number:08}.seg")
 }
 
-/// The segment whose file has this name.
+/// Parses the segment number from a file name.
 pub(crate) fn number_of(name: &str) -> Option<u32> {
     let digits =
         name.strip_suffix(".seg").filter(|n| n.len() >= 8 && n.bytes().all(|b| b.is_ascii_digit()))?;
     digits.parse().ok()
 }
 
-/// The directory of the segments.
+/// The directory that holds the segments.
 pub(crate) const DIRECTORY: &str = "journal";
 
-/// The lines of a footer: where each record lies, and its head.
+/// The lines of a footer: the offset and head of each record.
 pub(crate) type Lines = Vec<(u32, Head)>;
 
 /// A segment's open file.
 #[derive(Debug)]
 pub(crate) struct Segment {
-    /// The number that groups in it must name.
+    /// The segment number that each group header in the file must contain.
     pub(crate) number: u32,
     pub(crate) input: Input,
 }
 
-/// What stands behind the last group.
+/// The result of reading a segment's footer.
 #[derive(Debug)]
 pub(crate) enum Footer {
-    /// Nothing that ends like a footer.
+    /// The segment has no footer.
     None,
-    /// It ends like a footer of this segment, but it does not count.
+    /// The file appears to end with a footer of this segment, but the footer is invalid.
     Broken,
-    /// One that counts.
+    /// A valid footer.
     Good(Trailer, Lines),
 }
 
@@ -62,12 +65,12 @@ impl Footer {
 }
 
 impl Segment {
-    /// Opens the segment with this number; none if it is not there.
+    /// Opens a segment. Returns `None` if it does not exist.
     pub(crate) fn open(source: &Source, number: u32) -> Result<Option<Self>, StoreError> {
         Ok(source.open(&path_of(number))?.map(|input| Self { number, input }))
     }
 
-    /// The header of this very place, if there is one.
+    /// Returns the group header at `offset` and its checksum, if there is one that names this location.
     pub(crate) fn header(&self, offset: u64) -> Result<Option<(GroupHeader, u32)>, StoreError> {
         let bytes = self.input.read(offset, HEADER as usize)?;
         Ok(GroupHeader::decode(&bytes).filter(|(header, _)| self.is_at(header, offset)))
@@ -77,7 +80,8 @@ impl Segment {
         header.spot.segment == self.number && u64::from(header.spot.offset) == offset
     }
 
-    /// Headers of this segment at boundaries in `from..to`, until the visitor has enough.
+    /// Visits this segment's group headers at the block boundaries in `from..to`, until `visit` returns
+    /// `false`.
     pub(crate) fn headers(
         &self,
         from: u64,
@@ -98,7 +102,8 @@ impl Segment {
         Ok(())
     }
 
-    /// The payload of a group, and whether it verifies. None if it does not lie within the file.
+    /// Returns a group's payload and whether its checksum matches, or `None` if it extends past the end of
+    /// the file.
     pub(crate) fn payload(&self, header: &GroupHeader) -> Result<Option<(Vec<u8>, bool)>, StoreError> {
         let begin = u64::from(header.spot.offset) + HEADER;
         if begin + u64::from(header.payload_length) > self.input.length {
@@ -109,20 +114,19 @@ impl Segment {
         Ok(Some((payload, sound)))
     }
 
-    /// Whether what is between the end of a group's payload and the next boundary is as it was written.
+    /// Returns `true` if the padding between a group's payload and the next block boundary is all zeros.
     pub(crate) fn is_padding_zero(&self, header: &GroupHeader) -> Result<bool, StoreError> {
         let begin = u64::from(header.spot.offset) + HEADER + u64::from(header.payload_length);
         let room = u64::from(header.end().offset).saturating_sub(begin).min(BLOCK);
         Ok(self.input.read(begin, room as usize)?.iter().all(|byte| *byte == 0))
     }
 
-    /// The footer, if there is one.
     pub(crate) fn footer(&self) -> Result<Footer, StoreError> {
         footer_of(self.number, self.input.length, &|offset, length| self.input.read(offset, length))
     }
 }
 
-/// The footer of a file that is open elsewhere.
+/// Reads the footer of a segment file that is already open.
 pub(crate) fn footer_of_file(
     number: u32,
     file: &dyn File,
@@ -145,7 +149,7 @@ fn footer_of(
     let Some(at) = length.checked_sub(footer::TRAILER) else { return Ok(Footer::None) };
     let bytes = read(at, footer::TRAILER as usize)?;
     let Some(trailer) = Trailer::read(&bytes) else {
-        // Steps and blocks that were never used end at a boundary; a footer nearly never does.
+        // Preallocated space and unused blocks end at a block boundary, whereas a footer almost never does.
         let like = !length.is_multiple_of(BLOCK) && bytes.iter().any(|byte| *byte != 0);
         return Ok(if like { Footer::Broken } else { Footer::None });
     };
@@ -159,14 +163,14 @@ fn footer_of(
     Ok(trailer.lines(lines).map_or(Footer::Broken, |lines| Footer::Good(trailer, lines.iter().collect())))
 }
 
-/// What of a group's payload verifies, and what does not.
+/// The intact and the lost records of a group's payload.
 #[derive(Debug, Default)]
 pub(crate) struct Records {
     pub(crate) good: Vec<Good>,
     pub(crate) lost: Vec<Lost>,
 }
 
-/// A record that verifies.
+/// A record that passed verification.
 #[derive(Debug)]
 pub(crate) struct Good {
     pub(crate) place: Place,
@@ -174,18 +178,18 @@ pub(crate) struct Good {
     pub(crate) parsed: Parsed,
 }
 
-/// A record that does not, or several.
+/// One or more consecutive records that failed verification.
 #[derive(Debug, Clone)]
 pub(crate) struct Lost {
     pub(crate) place: Place,
-    /// How many it is, those within it included.
+    /// The number of lost records, including nested ones.
     pub(crate) count: u32,
-    /// What the footer says of it.
+    /// The record's head according to the footer, if available.
     pub(crate) head: Option<Head>,
 }
 
 impl Lost {
-    /// Which records of the segment, for people: neighbours are told as one range.
+    /// Formats the record numbers for display, merging adjacent ones into ranges.
     pub(crate) fn numbers(lost: &[Self]) -> String {
         let mut ranges: Vec<(u32, u32)> = Vec::new();
         for Self { place, count, .. } in lost {
@@ -203,20 +207,20 @@ impl Lost {
     }
 }
 
-/// The bytes of one or several groups: which records must be in them, and where they begin.
+/// The bytes of one or more groups, with the location and number of the records expected in them.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Payload<'a> {
-    /// Where the first record lies.
+    /// The location of the first record.
     pub(crate) first: Place,
-    /// How many there must be.
+    /// The expected number of records.
     pub(crate) count: u32,
     pub(crate) bytes: &'a [u8],
-    /// Whether the bytes end just where the last record does.
+    /// Whether `bytes` ends exactly at the end of the last record.
     pub(crate) exact: bool,
 }
 
 impl Payload<'_> {
-    /// Finds the records, by the lines of the footer if there is one.
+    /// Parses the records, using the footer's lines to locate them if available.
     pub(crate) fn records(&self, lines: Option<&Lines>) -> Records {
         let range = self.first.record as usize..self.first.record as usize + self.count as usize;
         match lines.and_then(|lines| lines.get(range)) {
@@ -229,7 +233,7 @@ impl Payload<'_> {
         Place { offset: self.first.offset.saturating_add(at as u32), record, ..self.first }
     }
 
-    /// The record at `at` of the payload.
+    /// Parses the record at offset `at` of the payload, and returns its length with it.
     fn record(&self, at: usize, number: u32) -> Option<(usize, Parsed)> {
         let record = record::split(self.bytes.get(at..)?)?;
         Some((record.len(), record::parse(record, self.place(at, number))?))
@@ -282,8 +286,10 @@ impl Payload<'_> {
         records
     }
 
-    /// Where the records go on behind the damaged one at `at`, with which `left` are to come, and how many records
-    /// that one is.
+    /// Finds the next intact record after the damaged one at `at`. Returns its offset and the number of
+    /// records skipped.
+    ///
+    /// `left` is the number of records still expected, including the damaged one.
     fn behind(&self, at: usize, left: u32) -> Option<(usize, u32)> {
         if !self.exact {
             return None;
@@ -293,7 +299,7 @@ impl Payload<'_> {
         let ends = |next: usize| self.chain(next).filter(|count| *count < left).map(|c| (next, left - c));
         let by_itself = at.checked_add(length).filter(|next| length > 0 && *next <= self.bytes.len());
         by_itself.and_then(ends).or_else(|| {
-            // One record is damaged, its length too, and it holds no others.
+            // Assume that a single record without nested records is damaged, including its length field.
             let candidates = at + record::SHORT_HEAD as usize..self.bytes.len();
             candidates
                 .filter(|next| looks_like_a_record(&self.bytes[*next..]))
@@ -301,7 +307,8 @@ impl Payload<'_> {
         })
     }
 
-    /// The number of records from `at` on, if they all verify up to just the end.
+    /// Returns the number of records from `at` onwards, if they all verify and end exactly at the end of the
+    /// payload.
     fn chain(&self, mut at: usize) -> Option<u32> {
         let mut count = 0_u32;
         while at < self.bytes.len() {
@@ -313,7 +320,7 @@ impl Payload<'_> {
     }
 }
 
-/// Whether it is worth looking at the checksum.
+/// Returns `true` if the length and kind are plausible enough to be worth computing the checksum.
 fn looks_like_a_record(bytes: &[u8]) -> bool {
     let mut cursor = Cursor::new(bytes);
     let length = cursor.u32();

@@ -1,7 +1,8 @@
-//! A consistent point of a store, and how it is copied: into a new directory, or onto an earlier backup.
+//! Copies a consistent snapshot of a store into a new directory, or onto an earlier backup.
 //!
-//! Nothing that an earlier list names is written again or removed before the new list is durable. So whenever a copy
-//! is cut off, the directory holds the earlier backup, or the new one, or (the first time) none.
+//! No file in the earlier manifest is overwritten or removed before the new manifest is durable. After an
+//! interruption the directory therefore holds the earlier backup, the new one, or no backup if this was the
+//! first.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fmt::Debug;
@@ -22,70 +23,76 @@ use crate::format::group::{GroupHeader, HEADER};
 use crate::layout::Spot;
 use crate::{SnapshotTicket, StoreError};
 
-/// Bytes copied at once, and with a running store also made durable at once: its own syncs wait for no more than that.
+/// The size of each copied chunk. While the store is running each chunk is also synced, so the store's own
+/// syncs wait for at most this many bytes.
 const PIECE_BYTES: usize = 512 << 10;
-/// With a running store the copy rests after each piece as long as that took to become durable, but not longer.
+/// The maximum pause after a chunk. While the store is running, the copy pauses for as long as the chunk's
+/// sync took.
 const REST_MAX: Duration = Duration::from_millis(100);
 
-/// The parts of a store at one point. Whoever makes it sees to it that body files and checkpoint belong together, and
-/// that the files of the bodies stay until the copy is done; the segments are held open here.
+/// The files of a store at one point in time.
+///
+/// The creator must ensure that the body files match the checkpoint, and that they remain until the copy is
+/// done. The snapshot itself keeps the segments open.
 #[derive(Debug)]
 pub struct Snapshot {
-    /// Where the files of bodies are read.
+    /// The file system from which body files are read.
     pub(crate) files: Arc<dyn Files>,
-    /// When this is, in milliseconds since 1970.
+    /// The time of the snapshot, in milliseconds since 1970.
     pub(crate) time_ms: u64,
-    /// The start that is running, or was the last one.
+    /// The store's current or most recent start number.
     pub(crate) start: u32,
-    /// The checkpoint's position, and its file's bytes.
+    /// The checkpoint's position.
     pub(crate) position: Spot,
     pub(crate) checkpoint: Vec<u8>,
     pub(crate) segments: Vec<SegmentPart>,
-    /// The files that live messages name.
+    /// The body files that live messages refer to.
     pub(crate) bodies: Vec<BodyName>,
-    /// The files beside the store that belong into a backup, with their content.
+    /// The name and content of each of the gateway's other state files that a backup includes.
     pub(crate) copied: Vec<(&'static str, Vec<u8>)>,
-    /// While this is there, a running store removes and reuses none of the files.
+    /// A guard that prevents a running store from removing or recycling any of the files.
     pub(crate) held: Option<Box<dyn Debug + Send>>,
 }
 
-/// What of a segment is needed.
+/// The part of a segment that a backup needs.
 #[derive(Debug)]
 pub(crate) struct SegmentPart {
     pub(crate) number: u32,
     pub(crate) file: Arc<dyn File>,
-    /// Groups before this must verify.
+    /// The offset up to which all groups must verify.
     pub(crate) end: u64,
-    /// This much is copied.
+    /// How much of the file to copy.
     pub(crate) length: Length,
 }
 
 /// How much of a segment is copied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Length {
-    /// Up to where the groups end that are needed: for the segment of the checkpoint's position.
+    /// Copy up to the end of the needed groups. Used for the segment that contains the checkpoint's position.
     ToEnd,
-    /// All of it if it has its footer, else as [`Length::ToEnd`].
+    /// Copy the whole file if it has a valid footer. Otherwise equivalent to [`Length::ToEnd`].
     Sealed,
-    /// So many bytes, whatever they are.
+    /// Copy exactly this many bytes, regardless of their content.
     Bytes(u64),
 }
 
 impl SegmentPart {
-    /// The segment in which the checkpoint's position lies.
+    /// Creates the part for the segment that contains the checkpoint's position.
     pub(crate) fn cut(number: u32, end: u64, file: Arc<dyn File>) -> Self {
         Self { number, file, end, length: Length::ToEnd }
     }
 
-    /// A segment before that one.
+    /// Creates the part for a segment before the checkpoint's position.
     pub(crate) fn listed(number: u32, end: u64, file: Arc<dyn File>) -> Self {
         Self { number, file, end, length: Length::Sealed }
     }
 }
 
 impl Snapshot {
-    /// The point of a running store for which it gave the ticket; `directory` is its data directory, `time_ms` is now
-    /// in milliseconds since 1970. Waits until the point is durable.
+    /// Creates a snapshot from the ticket of a running store, and blocks until the snapshot is durable.
+    ///
+    /// `directory` is the store's data directory, and `time_ms` is the current time in milliseconds
+    /// since 1970.
     pub fn of(ticket: SnapshotTicket, directory: &Path, time_ms: u64) -> Result<Self, StoreError> {
         let parts = ticket.parts()?;
         let checkpoint = &parts.checkpoint;
@@ -120,12 +127,14 @@ impl Snapshot {
         })
     }
 
-    /// Copies it into `to`, which is not there, empty, or (`incremental`) an earlier backup. All groups that are
-    /// copied are verified. Blocks, and rests in between while the store is running.
+    /// Copies the snapshot into `to`, which must be missing, empty, or an earlier backup if `incremental` is
+    /// set.
+    ///
+    /// Every copied group is verified. This call blocks, and throttles itself while the store is running.
     pub fn copy_to(&self, to: &Path, incremental: bool) -> Result<BackupReport, StoreError> {
         let inside = |data: &Path, to: &Path| {
             let data = std::fs::canonicalize(data).ok();
-            // The last parts of the target may not be there yet.
+            // The last components of the target path may not exist yet.
             let there = to.ancestors().find_map(|part| std::fs::canonicalize(part).ok());
             let there = there.or_else(|| std::env::current_dir().ok());
             data.zip(there).is_some_and(|(data, there)| there.starts_with(data))
@@ -140,7 +149,7 @@ impl Snapshot {
         Ok(report)
     }
 
-    /// The copy itself, on any files.
+    /// Copies the snapshot into any implementation of `Files`.
     pub(crate) fn copy_into(
         &self,
         to: &dyn Files,
@@ -249,7 +258,7 @@ impl Snapshot {
     }
 }
 
-/// Reads the files beside the store. A backup without one of them would be incomplete, so any error ends it.
+/// Reads the gateway's other state files. Any error fails the backup, because it would be incomplete.
 pub(super) fn read_copied(source: &Source) -> Result<Vec<(&'static str, Vec<u8>)>, StoreError> {
     inventory::read_copied(source).map(|(name, bytes)| Ok((name, bytes?))).collect()
 }
@@ -258,7 +267,7 @@ fn refused(path: String, what: &str) -> StoreError {
     StoreError::Io { action: "make a backup in", path, error: what.to_owned() }
 }
 
-/// The earlier backup in the target, if it may be there.
+/// Returns the manifest of the earlier backup in `to`, if any. Fails if the target cannot be used.
 fn earlier(to: &Path, incremental: bool) -> Result<Option<Manifest>, StoreError> {
     let refuse = |what: &str| refused(to.display().to_string(), what);
     let earlier = Manifest::load(to)?;
@@ -288,14 +297,16 @@ pub(super) fn write_list(to: &dyn Files, list: &Manifest) -> Result<(), StoreErr
     to.sync_directory("").map_err(failed(to, "sync", ""))
 }
 
-/// Removes what the list does not name. What stays is in nobody's way: the next copy removes it.
+/// Removes the files that the manifest does not list. Errors are ignored, because leftovers are harmless and
+/// the next backup removes them.
 fn remove_others(to: &dyn Files, list: &Manifest) -> u64 {
     let named: HashSet<&str> = list.files.iter().map(|file| file.stored.as_str()).collect();
     let mut removed = 0;
     for directory in [segment::DIRECTORY, bodies::DIRECTORY, ""] {
         for name in to.list(directory).unwrap_or_default() {
             let path = if directory.is_empty() { name } else { format!("{directory}/{name}") };
-            // At the top only what is ours: somebody may keep a note beside a backup.
+            // At the top level, remove only files that a backup creates, because an operator may keep notes
+            // there.
             let ours = !directory.is_empty() || inventory::is_stored_name(&path);
             if ours && !named.contains(path.as_str()) && to.remove(&path).is_ok() {
                 removed += 1;
@@ -305,7 +316,7 @@ fn remove_others(to: &dyn Files, list: &Manifest) -> u64 {
     removed
 }
 
-/// Reads a segment from its beginning on.
+/// Reads a segment sequentially.
 #[derive(Debug)]
 struct Reader<'a> {
     part: &'a SegmentPart,
@@ -318,7 +329,7 @@ impl Reader<'_> {
         StoreError::Damaged { path: self.shown.to_owned(), offset: self.at, what: what.to_owned() }
     }
 
-    /// The next bytes; fewer at the end of the file.
+    /// Reads the next `length` bytes, or fewer at the end of the file.
     fn bytes(&mut self, length: usize) -> Result<Vec<u8>, StoreError> {
         let mut bytes = vec![0; length];
         let read = self.part.file.read_at(&mut bytes, self.at).map_err(|error| StoreError::Io {
@@ -332,7 +343,7 @@ impl Reader<'_> {
         Ok(bytes)
     }
 
-    /// Copies the next group, verified.
+    /// Verifies and copies the next group.
     fn group(&mut self, to: &mut Target) -> Result<(), StoreError> {
         let begin = self.at;
         let head = self.bytes(HEADER as usize)?;
@@ -355,7 +366,7 @@ impl Reader<'_> {
         if payload.is_none_or(|payload| crc32fast::hash(payload) != header.payload_checksum) {
             return Err(self.damaged("a group does not verify"));
         }
-        // A file may end just behind the payload.
+        // A file may end directly after the payload, without padding.
         bytes.resize((end - begin) as usize, 0);
         to.write(&bytes)?;
         self.at = end;
@@ -363,17 +374,17 @@ impl Reader<'_> {
     }
 }
 
-/// A copy that is being made.
+/// A backup that is being written.
 struct Copy<'a> {
     to: &'a dyn Files,
     earlier: Option<&'a Manifest>,
-    /// Whether a store is running beside.
+    /// Whether to throttle the copy because the store is running.
     is_paced: bool,
     list: Vec<Stored>,
     report: BackupReport,
 }
 
-/// A file of it.
+/// A backup file that is being written.
 struct Target {
     stored: String,
     shown: String,
@@ -381,7 +392,7 @@ struct Target {
     length: u64,
     checksum: crc32fast::Hasher,
     is_paced: bool,
-    /// Bytes that are not durable yet.
+    /// The number of bytes written since the last chunk boundary, which are not yet synced.
     pending: usize,
 }
 
@@ -403,7 +414,8 @@ impl Target {
         Ok(())
     }
 
-    /// The disk is the store's, which must never wait behind tens of megabytes of a copy.
+    /// Syncs and pauses if the copy is throttled. The store shares the disk, and must never wait for tens of
+    /// megabytes of backup data.
     fn end_piece(&mut self) -> Result<(), StoreError> {
         self.pending = 0;
         if self.is_paced {
@@ -420,8 +432,8 @@ impl Target {
 }
 
 impl Copy<'_> {
-    /// Takes over a file of the earlier backup, if it is there and as it should be. It was verified when it was
-    /// written, and a restore verifies it again.
+    /// Reuses a file of the earlier backup if it exists and its length and checksum match. The content is not
+    /// read, because it was verified when written and a restore verifies it again.
     fn keep(&mut self, path: &str, length: u64, checksum: Option<u32>) -> Result<bool, StoreError> {
         let Some(earlier) = self.earlier.and_then(|earlier| earlier.find(path)) else { return Ok(false) };
         if earlier.length != length || checksum.is_some_and(|checksum| checksum != earlier.checksum) {
@@ -438,7 +450,7 @@ impl Copy<'_> {
         Ok(true)
     }
 
-    /// The same for a sealed segment: it is the same one if its footer says the same of each record.
+    /// Reuses a sealed segment of the earlier backup if its footer matches `trailer`.
     fn keep_sealed(
         &mut self,
         number: u32,
@@ -462,7 +474,7 @@ impl Copy<'_> {
         }
     }
 
-    /// Begins a file under a name that the earlier backup does not use.
+    /// Creates a file under a name that the earlier backup does not use.
     fn begin(&self, path: &str) -> Result<Target, StoreError> {
         let to = self.to;
         let used = |name: &str| self.earlier.is_some_and(|e| e.files.iter().any(|file| file.stored == name));
@@ -472,7 +484,7 @@ impl Copy<'_> {
             stored = format!("{path}-{number}");
             number += 1;
         }
-        // Left by a copy that was cut off.
+        // Remove a leftover from an interrupted backup.
         if to.open(&stored).map_err(failed(to, "open", &stored))?.is_some() {
             to.remove(&stored).map_err(failed(to, "remove", &stored))?;
         }

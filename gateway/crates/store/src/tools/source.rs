@@ -1,5 +1,4 @@
-//! A directory that is only looked at: a data directory that nobody uses, or a backup. Nothing in it is created,
-//! changed or synced.
+//! Read-only access to a stopped store or a backup. No file is created, changed or synced.
 
 use std::collections::BTreeMap;
 use std::fs::{self, TryLockError};
@@ -11,31 +10,32 @@ use super::manifest::Manifest;
 use super::progress;
 use crate::StoreError;
 
-/// Held by whoever uses the directory.
+/// The file that the process using the directory keeps locked.
 pub(crate) const LOCK: &str = "lock";
-/// Files that are read as a whole are not longer than this: a checkpoint of a store with 2^33 records.
+/// The maximum size of a file that is read whole. This fits the checkpoint of a store with 2^33 records.
 const WHOLE_BYTES_MAX: u64 = 2 << 30;
 
-/// The files of a store, by the paths that disk-format.md gives them.
+/// The files of a store, addressed by the paths in disk-format.md.
 #[derive(Debug)]
 pub(crate) struct Source {
     root: PathBuf,
-    /// In a backup: where the content of a path really is.
+    /// For a backup: its manifest, and a map from data directory paths to paths in the backup.
     backup: Option<(Manifest, BTreeMap<String, String>)>,
 }
 
-/// Keeps others from using the directory while it is looked at.
+/// A lock that keeps other processes from using the directory while a tool reads it.
 #[derive(Debug)]
 pub(crate) struct Held(Option<fs::File>);
 
 impl Drop for Held {
-    /// As the journal's lock: a child that is just being started may have a copy of the descriptor.
+    /// Unlocks explicitly, like the journal's lock, because a child process that is being spawned may hold a
+    /// copy of the descriptor.
     fn drop(&mut self) {
         let _ = self.0.as_ref().map(fs::File::unlock);
     }
 }
 
-/// What is in a directory.
+/// A directory entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) name: String,
@@ -43,7 +43,7 @@ pub(crate) struct Entry {
 }
 
 impl Source {
-    /// The store in `root`, which may be a backup.
+    /// Opens the store or backup in `root`.
     pub(crate) fn new(root: &Path) -> Result<Self, StoreError> {
         let mut source = Self { root: root.to_owned(), backup: None };
         if let Some(manifest) = Manifest::load(root)? {
@@ -53,15 +53,15 @@ impl Source {
         Ok(source)
     }
 
-    /// What the backup says of itself, if this is one.
+    /// Returns the manifest if the directory is a backup.
     pub(crate) fn manifest(&self) -> Option<&Manifest> {
         self.backup.as_ref().map(|backup| &backup.0)
     }
 
-    /// Takes the lock, if there is one to take.
+    /// Locks the directory, if it has a lock file.
     ///
-    /// NFS grants an exclusive lock only on a file that is open for writing. Where the file cannot be opened so, as on
-    /// a read-only mount, a shared lock keeps a service out just as well.
+    /// NFS grants an exclusive lock only on a file that is open for writing. If the file cannot be opened for
+    /// writing, as on a read-only mount, a shared lock is taken instead, which also keeps the service out.
     pub(crate) fn hold(&self) -> Result<Held, StoreError> {
         let path = self.root.join(LOCK);
         let locked = match fs::OpenOptions::new().write(true).open(&path) {
@@ -76,7 +76,7 @@ impl Source {
                 }
                 Err(TryLockError::Error(error)) => Err(self.failed("lock", LOCK, &error)),
             },
-            // Whoever used the directory would have made it.
+            // Any process that used the directory would have created the lock file.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Held(None)),
             Err(error) => Err(self.failed("lock", LOCK, &error)),
         }
@@ -90,12 +90,12 @@ impl Source {
         }
     }
 
-    /// The path as the user knows it.
+    /// Returns the file's full path for display.
     pub(crate) fn show(&self, path: &str) -> String {
         self.real(path).unwrap_or_else(|| self.root.join(path)).display().to_string()
     }
 
-    /// Opens a file for reading; none if it is not there.
+    /// Opens a file for reading. Returns `None` if it does not exist.
     pub(crate) fn open(&self, path: &str) -> Result<Option<Input>, StoreError> {
         let Some(real) = self.real(path) else { return Ok(None) };
         let opened = fs::File::open(&real).and_then(|file| Ok((file.metadata()?, file)));
@@ -109,7 +109,7 @@ impl Source {
         }
     }
 
-    /// All bytes of a file; none if it is not there.
+    /// Reads a whole file. Returns `None` if it does not exist.
     pub(crate) fn read(&self, path: &str) -> Result<Option<Vec<u8>>, StoreError> {
         let Some(input) = self.open(path)? else { return Ok(None) };
         if input.length > WHOLE_BYTES_MAX {
@@ -118,7 +118,7 @@ impl Source {
         Ok(Some(input.read(0, input.length as usize)?))
     }
 
-    /// What is in a directory, by name; nothing if it is not there.
+    /// Returns the entries of a directory, sorted by name. A missing subdirectory has no entries.
     pub(crate) fn list(&self, path: &str) -> Result<Vec<Entry>, StoreError> {
         let mut found = Vec::new();
         if let Some((_, paths)) = &self.backup {
@@ -152,7 +152,7 @@ pub(crate) struct Input {
     file: fs::File,
     pub(crate) shown: String,
     pub(crate) length: u64,
-    /// Whether its permissions let anybody write it.
+    /// Whether any write permission bit is set.
     pub(crate) writable: bool,
 }
 

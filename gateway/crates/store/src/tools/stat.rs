@@ -1,4 +1,4 @@
-//! `store stat`: the figures of a store that nobody uses, or of a backup.
+//! `store stat`: statistics of a stopped store or a backup.
 
 use std::path::Path;
 
@@ -9,45 +9,45 @@ use super::survey::{Found, Options, survey};
 use crate::format::VERSION;
 use crate::{SegmentStat, StoreError};
 
-/// The figures of a store that is not running. Bytes by kind are those of the records that were read, dead ones
-/// included: message, keyed, commit, back-out, prepare, moved.
+/// Statistics of a stopped store or a backup.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoppedStat {
-    /// The directory.
+    /// The directory that was read.
     pub directory: String,
-    /// Whether it is a backup, and when it was made (milliseconds since 1970).
+    /// The time of the backup in milliseconds since 1970, or `None` if the directory is not a backup.
     pub backup_ms: Option<u64>,
-    /// The checkpoint's position, for people.
+    /// The checkpoint's position, formatted for display.
     pub checkpoint: String,
-    /// Where the journal ends, for people.
+    /// The end of the journal, formatted for display.
     pub end: String,
-    /// The starts whose segments are there.
+    /// The start numbers of the existing segments.
     pub starts: Vec<u32>,
-    /// Live messages, those of prepared units included.
+    /// The number of live messages, including those of prepared units.
     pub messages: u64,
-    /// Keys.
+    /// The number of keys.
     pub keys: u64,
-    /// Prepared units.
+    /// The number of prepared units.
     pub prepared: u64,
-    /// Units that the next start backs out.
+    /// The number of open units that the next startup will back out.
     pub cut_off: u64,
-    /// Files of bodies.
+    /// The number of body files.
     pub body_files: u64,
-    /// Their bytes.
+    /// The total size of the body files.
     pub body_bytes: u64,
-    /// Bytes of the records of live messages.
+    /// The total size of the records of live messages.
     pub live_bytes: u64,
-    /// Bytes of records by kind.
+    /// The total size of the records read, including dead ones, by kind: message, keyed, commit, back-out,
+    /// prepare, moved.
     pub bytes_by_kind: [u64; 6],
-    /// Bytes of segments, files kept for reuse or reserve, and bodies.
+    /// The total size of segments, spare and reserve files, and body files.
     pub disk_bytes: u64,
-    /// Each segment.
+    /// Statistics for each segment.
     pub by_segment: Vec<SegmentStat>,
-    /// Places that `store check` has more to say about.
+    /// The number of faults found. `store check` describes them.
     pub faults: u64,
 }
 
-/// Reads a store that nobody uses, or a backup.
+/// Collects the statistics of a stopped store or a backup.
 pub fn stat(directory: &Path) -> Result<StoppedStat, StoreError> {
     let source = Source::new(directory)?;
     let _held = source.hold()?;
@@ -93,12 +93,12 @@ pub fn stat(directory: &Path) -> Result<StoppedStat, StoreError> {
     })
 }
 
-/// Returns what the queue index of a stopped store held after its last flush, if it has one.
+/// Returns the statistics of a stopped store's queue index as of its last flush, if it has an index.
 pub fn index_stat(directory: &Path) -> Option<crate::IndexStat> {
     crate::index::stopped_stat(directory)
 }
 
-/// Refuses what this program cannot read, and what is no store.
+/// Returns the format version. Fails if the format is too new, or the directory is not a store.
 pub(crate) fn known_format(source: &Source, directory: &Path) -> Result<u32, StoreError> {
     let found = match source.manifest() {
         Some(manifest) => Some(manifest.format),

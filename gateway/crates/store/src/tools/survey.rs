@@ -1,5 +1,5 @@
-//! All that can be known of a store by reading it: what it holds, and every fault. `check`, `stat` and `salvage` differ
-//! in what they do with it.
+//! Reads a whole store to find its contents and all of its faults. `check`, `stat` and `salvage` are built on
+//! the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,31 +18,31 @@ use crate::{Place, StoreError, UnitId};
 /// The checkpoint's path.
 pub(crate) const CHECKPOINT: &str = "checkpoint";
 
-/// What the checkpoint's file holds.
+/// The result of reading the checkpoint file.
 #[derive(Debug)]
 pub(crate) enum Found {
     Missing,
     Broken,
-    /// The second is whether both copies verify.
+    /// A valid checkpoint, and whether both of its copies verify.
     Good(Checkpoint, bool),
 }
 
-/// What was found of one segment.
+/// The information collected about one segment.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Part {
     pub(crate) file_bytes: u64,
-    /// Where its groups end, as far as they were read.
+    /// The end offset of the groups that were read.
     pub(crate) end: u32,
     pub(crate) records: u32,
-    /// Where the last thing ends that was written on purpose: a group, whether it counts or not, or the footer.
+    /// The end offset of the last written data: the footer, or the last group even if it is void.
     pub(crate) used: u64,
     pub(crate) start: u32,
     pub(crate) sealed: bool,
-    /// Below the checkpoint's position, and it does not need it.
+    /// Whether the segment is before the checkpoint's position and the checkpoint does not list it.
     pub(crate) leftover: bool,
 }
 
-/// Something that is not as it was written.
+/// A location in a segment that differs from what was written.
 #[derive(Debug, Clone)]
 pub(crate) struct Fault {
     pub(crate) segment: u32,
@@ -50,65 +50,65 @@ pub(crate) struct Fault {
     pub(crate) what: String,
     pub(crate) kind: FaultKind,
     pub(crate) lost: Vec<Lost>,
-    /// More may be lost than that.
+    /// Whether more records than those in `lost` may be missing.
     pub(crate) unknown: bool,
 }
 
-/// What a fault means.
+/// The kind of data that a fault affects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FaultKind {
-    /// The segment is needed, and it is not there.
+    /// A required segment is missing.
     Missing,
-    /// In the journal behind the checkpoint: no start accepts that. What it held may have ended other messages.
+    /// Damage in the journal after the checkpoint, which makes startup fail. The lost records may have
+    /// deleted other messages.
     Journal,
-    /// Records that live by the checkpoint's list.
+    /// Damage to records that the checkpoint lists as live.
     Live,
-    /// Only dead records, or nothing that is read at all.
+    /// Damage that affects only dead records, or no records at all.
     Dead,
-    /// A footer does not count: the groups are read instead.
+    /// An invalid footer. The groups are read instead.
     Footer,
-    /// Bytes that are not looked at.
+    /// Damage to bytes that are never read.
     Unread,
 }
 
-/// All that was found.
+/// The contents and faults of a store.
 #[derive(Debug)]
 pub(crate) struct Survey {
     pub(crate) checkpoint: Found,
     pub(crate) parts: BTreeMap<u32, Part>,
-    /// Names in the directory of segments that are not segments.
+    /// The names of the entries in the journal directory that are not segments.
     pub(crate) others: Vec<String>,
     pub(crate) contents: Contents,
     pub(crate) faults: Vec<Fault>,
-    /// Bytes of records by kind, dead ones included.
+    /// The total size of the records of each kind, including dead ones.
     pub(crate) bytes_by_kind: [u64; KINDS],
     pub(crate) starts: Vec<u32>,
     /// The end of the journal.
     pub(crate) end: Spot,
-    /// Units that the journal left open: they are backed out at the next start.
+    /// The units that are open at the end of the journal. The next startup backs them out.
     pub(crate) cut_off: Vec<UnitId>,
     pub(crate) newest_start: u32,
-    /// Numbers of segments that are not there, from one to another, and may have been needed. Only a salvage without a
-    /// checkpoint looks for them.
+    /// The inclusive ranges of segment numbers that are missing and may have been needed. Only a salvage
+    /// without a checkpoint fills this in.
     pub(crate) missing: Vec<(u32, u32)>,
 }
 
-/// Reads the checkpoint.
 pub(crate) fn read_checkpoint(source: &Source) -> Result<Found, StoreError> {
     let Some(bytes) = source.read(CHECKPOINT)? else { return Ok(Found::Missing) };
     Ok(Checkpoint::decode(&bytes).map_or(Found::Broken, |(checkpoint, whole)| Found::Good(checkpoint, whole)))
 }
 
-/// How a survey is made.
+/// Options for a survey.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Options {
-    /// Whether starts may be known from elsewhere than disk-format.md 2 says (see [`Journal::new`]).
+    /// Whether to trust starts that the rules in disk-format.md do not identify (see [`Journal::new`]).
     pub(crate) lenient: bool,
-    /// Whether to go on behind what is missing, and take what may have been decided there for committed.
+    /// Whether to continue past gaps, treating units that may have been decided in a gap as committed.
     pub(crate) salvage: bool,
 }
 
-/// Reads everything.
+/// Reads the checkpoint and all segments of a store.
 pub(crate) fn survey(source: &Source, options: Options) -> Result<Survey, StoreError> {
     let found = read_checkpoint(source)?;
     let (mut numbers, mut others) = (Vec::new(), Vec::new());
@@ -163,7 +163,8 @@ pub(crate) fn survey(source: &Source, options: Options) -> Result<Survey, StoreE
         }
         match step {
             Step::Group(group) => surveyor.group(group)?,
-            // Without a list nobody can tell a segment that was dropped from one that was lost.
+            // Without a checkpoint, a segment that was removed normally cannot be distinguished from a lost
+            // one.
             Step::Hole(hole) if !listed && journal.is_over_missing(hole) => surveyor.beside_missing(hole)?,
             Step::Hole(hole) => surveyor.hole(hole)?,
         }
@@ -204,7 +205,7 @@ struct Surveyor<'a> {
 }
 
 impl Surveyor<'_> {
-    /// The files, their footers, and which of them nothing needs.
+    /// Reads the length and footer of each segment file, and marks the segments that are not needed.
     fn files(&mut self, checkpoint: &Checkpoint, listed: bool) -> Result<(), StoreError> {
         for (number, segment) in &self.journal.segments {
             let needed = *number >= checkpoint.position.segment
@@ -248,7 +249,7 @@ impl Surveyor<'_> {
         self.bytes_by_kind[kind as usize - 1] += u64::from(length);
     }
 
-    /// A segment of the checkpoint's list: every record before its end, those that live and the others.
+    /// Reads a segment that the checkpoint lists, verifying both live and dead records up to its listed end.
     fn listed(&mut self, checkpoint: &Checkpoint, entry: &SegmentEntry) -> Result<(), StoreError> {
         let Some(segment) = self.journal.segments.get(&entry.number) else {
             let what =
@@ -307,7 +308,7 @@ impl Surveyor<'_> {
         Ok(())
     }
 
-    /// Whether the footer's lines say the same as the records.
+    /// Returns `true` if the footer's lines match the records, or there is no valid footer.
     fn agrees(&self, records: &Records, footer: &Footer) -> bool {
         let Footer::Good(_, lines) = footer else { return true };
         records.good.iter().all(|good| {
@@ -332,7 +333,7 @@ impl Surveyor<'_> {
         })
     }
 
-    /// Takes the records that live by the checkpoint's list.
+    /// Adds the records that the checkpoint lists as live to the contents.
     fn list(&mut self, checkpoint: &Checkpoint, entry: &SegmentEntry, records: &Records) {
         let known = |unit: &UnitId| {
             checkpoint.open.binary_search(unit).is_ok() || checkpoint.prepared.binary_search(unit).is_ok()
@@ -360,10 +361,11 @@ impl Surveyor<'_> {
         }
     }
 
-    /// A fault in a listed segment, by what the list says of the records in it.
+    /// Records a fault in a listed segment, classified by whether any lost record is live.
     fn list_fault(&mut self, entry: &SegmentEntry, at: u32, what: String, lost: Vec<Lost>) {
         let lives = |lost: &Lost| {
-            // A damaged header may claim billions of records. Those beyond the entry's are dead.
+            // A damaged header may claim billions of records. Records beyond the checkpoint entry's count are
+            // dead.
             let end = lost.place.record.saturating_add(lost.count).min(entry.records);
             (lost.place.record..end).filter(|record| !entry.is_dead(*record)).count()
         };
@@ -379,7 +381,7 @@ impl Surveyor<'_> {
         }
     }
 
-    /// A group of the journal behind the checkpoint.
+    /// Replays a group that comes after the checkpoint.
     fn group(&mut self, group: &Group) -> Result<(), StoreError> {
         let header = &group.header;
         let Some(segment) = self.journal.segments.get(&header.spot.segment) else { return Ok(()) };
@@ -410,7 +412,7 @@ impl Surveyor<'_> {
         }
     }
 
-    /// Where groups should be: what in there verifies by itself.
+    /// Records a fault for a hole, and replays the records in it that verify individually.
     fn hole(&mut self, hole: &Hole) -> Result<(), StoreError> {
         let Hole { at, what, records, .. } = hole;
         let found = records_of(self.journal, &Step::Hole(hole.clone()))?;
@@ -424,7 +426,8 @@ impl Surveyor<'_> {
         Ok(())
     }
 
-    /// A segment is not there, which may be as it should; but the ends of its neighbours should be.
+    /// Handles a hole that spans a missing segment. The segment may have been removed normally, so only
+    /// unreadable parts of the adjacent segments are faults.
     fn beside_missing(&mut self, hole: &Hole) -> Result<(), StoreError> {
         let Hole { at, to, .. } = *hole;
         let end = self.parts.get(&at.segment).filter(|part| part.sealed).map(|part| part.end);
@@ -443,7 +446,7 @@ impl Surveyor<'_> {
     }
 }
 
-/// The records of a group, or those that verify by themselves where groups should be.
+/// Returns the records of a group, or the records in a hole that verify individually.
 pub(super) fn records_of(journal: &Journal, step: &Step) -> Result<Records, StoreError> {
     match step {
         Step::Group(Group { header, sound }) => {
@@ -469,7 +472,8 @@ fn first_place(segment: u32, group: u32, record: u32) -> Place {
     Place { segment, offset: group.saturating_add(HEADER as u32), record }
 }
 
-/// What verifies between two places of a segment where the header of a group should be.
+/// Returns the records between two offsets of a segment, where the group header at the first offset is
+/// damaged.
 fn between(
     segment: &Segment,
     (from, to): (u32, u32),

@@ -1,4 +1,5 @@
-//! The tools on real directories: stores that the journal wrote, and what was done to them since.
+//! Shared fixtures for testing the tools on real directories, with stores that the journal wrote and the
+//! tests then damage.
 
 mod backup;
 mod check;
@@ -18,10 +19,10 @@ use crate::{
     RecoveredMessage, Store, StoreError, Stored, UnitId, Watch,
 };
 
-/// The smallest that there are, so that a test has several.
+/// The minimum segment size, so that each test uses several segments.
 const SEGMENT_BYTES: u64 = 64 << 10;
 
-/// A store in a directory of its own.
+/// A store in a temporary directory.
 struct Rig {
     folder: tempfile::TempDir,
     told: Arc<Told>,
@@ -29,7 +30,7 @@ struct Rig {
     clock_ms: u64,
     live: Vec<Stored>,
     count: u64,
-    /// Whether compaction may do something: else everything stays where it was written.
+    /// Whether compaction runs. If not, records stay where they were written.
     compacts: bool,
     turns: u64,
 }
@@ -64,19 +65,19 @@ impl Rig {
         (self.journal, self.told) = (Some(journal), told);
     }
 
-    /// One turn of the core, durable when this returns.
+    /// Runs one turn of the core, and waits until its batch is durable.
     fn turn<T>(&mut self, work: impl FnOnce(&mut Batch) -> T) -> T {
         let journal = self.journal.as_mut().unwrap();
         let mut batch = journal.begin();
         let live = &mut self.live;
         let mut compact = |batch: &mut Batch| {
             journal.compact(batch, &mut |moved| {
-                // Of one that is about to be killed the old place is known, no other.
+                // A message that is about to be deleted is not in `live`, so it keeps its old location.
                 let here = live.iter_mut().find(|stored| stored.id == moved.id);
                 here.map(|stored| stored.place = moved.to).is_some()
             });
         };
-        // Before what else is in the batch or behind it.
+        // Alternate between compacting before and after the batch's other records.
         let first = self.compacts && self.turns.is_multiple_of(2);
         if first {
             compact(&mut batch);
@@ -91,7 +92,7 @@ impl Rig {
         result
     }
 
-    /// Messages that are real by themselves.
+    /// Puts `count` messages outside any unit.
     fn put(&mut self, count: u64) {
         let first = self.count;
         self.count += count;
@@ -101,7 +102,7 @@ impl Rig {
         self.live.extend(live);
     }
 
-    /// A little of everything, in more than two segments.
+    /// Writes messages, keys, and committed, prepared and open units across more than two segments.
     fn work(&mut self) {
         for round in 0..6 {
             self.put(8);
@@ -136,12 +137,12 @@ impl Rig {
         });
     }
 
-    /// Until compaction has moved something and a segment was used again.
+    /// Puts and deletes messages until compaction has moved records and segments have been recycled.
     fn churn(&mut self) {
         self.compacts = true;
         for round in 0..400 {
             self.put(10);
-            // One of each ten stays.
+            // Keep one message in ten.
             let from = self.live.len() - 10;
             let killed: Vec<Stored> = self.live.drain(from..from + 9).collect();
             self.turn(|batch| {
@@ -161,7 +162,7 @@ impl Rig {
         panic!("nothing was moved: {:?}", self.journal.as_ref().unwrap().stat());
     }
 
-    /// A message whose body ends in a file.
+    /// Puts a message whose body ends in a body file.
     fn put_long(&mut self) {
         let file = self.journal.as_ref().unwrap().body_files().write(&[7; 5000]).unwrap();
         let n = self.count;
@@ -172,7 +173,8 @@ impl Rig {
         self.live.push(stored);
     }
 
-    /// One more checkpoint. Where a turn has just taken one there is nothing to cover, so something is written.
+    /// Forces a checkpoint. It writes a record first, because no checkpoint is taken if the last one covers
+    /// everything.
     fn checkpoint(&mut self) {
         let before = self.journal.as_ref().unwrap().stat().checkpoints;
         self.turn(|batch| batch.keyed(None, KeyedChange { key: b"nothing".to_vec(), value: None }));
@@ -196,7 +198,7 @@ impl Rig {
         self.journal.take().unwrap().close().unwrap();
     }
 
-    /// A live message in a segment that is sealed and that the checkpoint lists, and how long its record is at least.
+    /// Returns a live message to damage. It is in a sealed segment that holds more than three live messages.
     fn victim(&self) -> Stored {
         let newest = self.live.last().unwrap().place.segment;
         let sealed: Vec<_> = self.live.iter().filter(|s| s.place.segment < newest).collect();
@@ -214,7 +216,7 @@ impl Rig {
         }
     }
 
-    /// The process is gone; what was written is there.
+    /// Drops the journal without closing it, as if the process were killed.
     fn kill(&mut self) {
         drop(self.journal.take());
     }
@@ -250,20 +252,20 @@ fn set(key: &str, value: &str) -> KeyedChange {
     KeyedChange { key: key.into(), value: Some(Bytes::copy_from_slice(value.as_bytes())) }
 }
 
-/// What a store holds, with every body read.
+/// The contents of a store, with a checksum of every body.
 #[derive(Debug, PartialEq, Eq)]
 struct Holds {
     keyed: Vec<(Vec<u8>, Bytes)>,
-    /// By order key, which stays when a store is rebuilt.
+    /// The messages by order key, which a salvage preserves.
     messages: BTreeMap<u64, String>,
     prepared: Vec<Prepared>,
     ids: Vec<Id>,
 }
 
-/// Note, messages, changes and the number of kills of a prepared unit.
+/// The note, messages, key changes and number of pending deletions of a prepared unit.
 type Prepared = (Bytes, BTreeMap<u64, String>, Vec<KeyedChange>, usize);
 
-/// Opens a copy of the directory.
+/// Returns the contents of a store, by opening a copy of its directory.
 fn holds(directory: &Path) -> Result<Holds, StoreError> {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
@@ -309,14 +311,14 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Changes a byte of a file.
+/// Flips one bit in a file.
 fn flip(path: &Path, offset: usize) {
     let mut bytes = std::fs::read(path).unwrap();
     bytes[offset] ^= 0x10;
     std::fs::write(path, bytes).unwrap();
 }
 
-/// The segments of a data directory, by number.
+/// Returns the paths of a data directory's segments, in ascending order.
 fn segments(data: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(data.join("journal")).unwrap().map(|entry| entry.unwrap().path());
     let mut found: Vec<_> = entries.filter(|path| path.extension().is_some_and(|e| e == "seg")).collect();

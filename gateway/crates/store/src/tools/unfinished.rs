@@ -1,31 +1,31 @@
-//! A data directory that is being made, by restore or salvage: until it is done its `format` says so, so that a start
-//! refuses it, and nobody takes a part for the whole or an empty store.
+//! Marks a data directory as unfinished while a restore or salvage creates it. The marker in the `format`
+//! file makes startup fail, so that a partial store is not mistaken for a complete or empty one.
 
 use crate::StoreError;
 use crate::files::{Files, failed};
 
-/// The file with the version.
+/// The file that holds the format version.
 pub(crate) const FORMAT: &str = "format";
 const FORMAT_NEW: &str = "format.new";
-/// No number, so no version.
+/// The marker text. It is not a number, so it cannot be parsed as a version.
 const TEXT: &str = "not finished: a restore or salvage was cut off here\n";
 
-/// Whether these are the bytes of the `format` of an unfinished one, also where writing them was cut off.
+/// Returns `true` if the content of a `format` file is the marker, or a partially written marker.
 pub(crate) fn is(format: &[u8]) -> bool {
     !format.is_empty() && TEXT.as_bytes().starts_with(format)
 }
 
-/// From now on a start refuses the directory.
+/// Marks the directory as unfinished, so that startup rejects it.
 pub(crate) fn begin(files: &dyn Files) -> Result<(), StoreError> {
     if files.open(FORMAT).map_err(failed(files, "open", FORMAT))?.is_some() {
         return replace(files, TEXT);
     }
-    // Of a new one the name alone is refused, so it need not appear with its text.
+    // Startup also rejects an empty `format` file, so a new one need not be written atomically.
     write(files, FORMAT, TEXT)?;
     files.sync_directory("").map_err(failed(files, "sync", ""))
 }
 
-/// It is a store of this version. Everything else in it must be durable.
+/// Replaces the marker with the format version. All other files must already be durable.
 pub(crate) fn end(files: &dyn Files, version: u32) -> Result<(), StoreError> {
     replace(files, &format!("{version}\n"))
 }

@@ -1,5 +1,6 @@
-//! The journal behind a checkpoint, by the rules of disk-format.md 6, but going on behind damage: what a reader would stop
-//! at is a [`Hole`]. Without holes the groups are just those that a reader takes.
+//! Walks the journal after a checkpoint, as "Reading a store" in disk-format.md specifies, but continues past
+//! damage. Each point at which a normal reader would stop becomes a [`Hole`]. Without holes, the groups are
+//! exactly those that a normal reader finds.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -9,44 +10,44 @@ use crate::format::checkpoint::Checkpoint;
 use crate::format::group::{GroupHeader, GroupKind};
 use crate::layout::Spot;
 
-/// The segments, and which starts are known.
+/// The segments of a journal, and the known starts.
 #[derive(Debug)]
 pub(crate) struct Journal {
     pub(crate) segments: BTreeMap<u32, Segment>,
     starts: HashSet<(u32, u64)>,
 }
 
-/// A group of the journal.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Group {
     pub(crate) header: GroupHeader,
-    /// Whether its payload verifies.
+    /// Whether the payload's checksum matches.
     pub(crate) sound: bool,
 }
 
-/// Where the journal is damaged.
+/// A damaged range of the journal.
 #[derive(Debug, Clone)]
 pub(crate) struct Hole {
     pub(crate) at: Spot,
-    /// Where it goes on.
+    /// The offset at which the journal continues.
     pub(crate) to: Spot,
-    /// How it is known that something was there.
+    /// A description of the damage, with the evidence that data is missing.
     pub(crate) what: String,
-    /// How many records are missing, where both ends say so.
+    /// The number of the first missing record and of the first record after the hole, if both are known.
     pub(crate) records: Option<(u32, u32)>,
 }
 
-/// The groups behind a checkpoint's position.
+/// The groups after a checkpoint's position.
 #[derive(Debug, Default)]
 pub(crate) struct Walk {
-    /// Groups and holes in their order; a group whose payload does not verify is among the groups and has no hole.
+    /// The groups and holes in journal order. A group with a damaged payload is listed as a group, not as a
+    /// hole.
     pub(crate) steps: Vec<Step>,
-    /// Up to where the journal is known to have been synced.
+    /// The offset up to which the journal is known to have been synced.
     pub(crate) claim: Spot,
     pub(crate) end: Spot,
 }
 
-/// What comes next in the journal.
+/// One element of a walk.
 #[derive(Debug, Clone)]
 pub(crate) enum Step {
     Group(Group),
@@ -54,8 +55,11 @@ pub(crate) enum Step {
 }
 
 impl Journal {
-    /// The starts that are known are those of disk-format.md 2. If the beginning of a segment is damaged, `lenient` takes
-    /// it from the headers behind, where nothing is known of a start with that number.
+    /// Collects the known starts from the checkpoint and the first header of each segment, as disk-format.md
+    /// specifies.
+    ///
+    /// With `lenient`, a segment whose first header is damaged contributes the start of a later header,
+    /// unless that start number is already known.
     pub(crate) fn new(
         segments: BTreeMap<u32, Segment>,
         checkpoint: Option<&Checkpoint>,
@@ -82,17 +86,18 @@ impl Journal {
         Ok(Self { segments, starts })
     }
 
-    /// The starts that are known, by number.
+    /// Returns the known start numbers in ascending order.
     pub(crate) fn starts(&self) -> Vec<u32> {
         let mut numbers: Vec<u32> = self.starts.iter().map(|s| s.0).filter(|start| *start > 0).collect();
         numbers.sort_unstable();
         numbers
     }
 
-    /// Whether it leads from the end of one segment to another one, and a segment between is not there.
+    /// Returns `true` if the hole extends into a later segment and a segment in that range is missing.
     pub(crate) fn is_over_missing(&self, hole: &Hole) -> bool {
         let (from, to) = (hole.at.segment, hole.to.segment);
-        // Counted, for the numbers are what somebody has written somewhere.
+        // Count the existing segments instead of iterating over the range, because the numbers come from
+        // untrusted data.
         from < to && (self.segments.range(from + 1..=to).count() as u64) < u64::from(to - from)
     }
 
@@ -105,7 +110,7 @@ impl Journal {
         Ok(segment.payload(header)?.is_some_and(|(_, sound)| sound))
     }
 
-    /// All headers that count at or behind `from`.
+    /// Returns all valid headers at or after `from`, with their checksums.
     fn headers(&self, from: Spot) -> Result<Vec<(GroupHeader, u32)>, StoreError> {
         let mut found = Vec::new();
         for (number, segment) in self.segments.range(from.segment..) {
@@ -120,14 +125,16 @@ impl Journal {
         Ok(found)
     }
 
-    /// The journal from `position` on; the group before it has the checksum `previous`. That is none if there is no
-    /// checkpoint: then it is the beginning of the oldest segment.
+    /// Walks the journal from `position`. `previous` is the checksum of the preceding group.
+    ///
+    /// Without a checkpoint, `previous` is `None` and `position` is the beginning of the oldest segment.
     pub(crate) fn walk(&self, position: Spot, previous: Option<u32>) -> Result<Walk, StoreError> {
         let headers = self.headers(position)?;
         let claim = headers.iter().map(|(header, _)| header.claim).chain([position]).max();
         let claim = claim.unwrap_or(position);
         let mut walk = Walk { claim, ..Walk::default() };
-        // Each begins where the second says, and ends at the limit.
+        // Split the journal at its start groups. Each piece ends at the offset from which the next one
+        // continues.
         let mut pieces = Vec::new();
         let mut limit: Option<Spot> = None;
         for (header, _) in headers.iter().rev() {
@@ -136,7 +143,7 @@ impl Journal {
             if header.spot.segment <= position.segment || header.spot.offset != 0 || beyond {
                 continue;
             }
-            // One that is claimed was real, also if it does not verify any more.
+            // A start group that a later header claims was synced, so use it even if it fails verification.
             if !self.sound(header)? && claim <= header.spot {
                 continue;
             }
@@ -157,7 +164,7 @@ impl Journal {
         Ok(walk)
     }
 
-    /// Whether the next group is sound, at the beginning of a segment, and one before it is not there.
+    /// Returns `true` if the next group is intact, begins a segment, and follows a missing segment.
     fn goes_on_behind_missing(&self, end: Spot, next: Option<GroupHeader>) -> Result<bool, StoreError> {
         let next = next.filter(|header| header.spot.offset == 0 && header.spot.segment > end.segment);
         let Some(header) = next else { return Ok(false) };
@@ -186,7 +193,7 @@ impl Journal {
         };
         let mut steps = Vec::new();
         while limit != Some(end) {
-            // A header within a group that was taken is none that we wrote.
+            // Skip headers inside an accepted group, because they are only payload bytes.
             while rest.next_if(|(header, _)| header.spot < end).is_some() {}
             let next = rest.peek().copied().copied();
             let linked = next.filter(|(header, _)| {
@@ -217,7 +224,7 @@ impl Journal {
             }
             let why = match must(end) {
                 Some(why) => why,
-                // Nobody need claim it: a segment goes when a later one was on disk.
+                // No claim is needed here, because a segment is removed only after a later one is durable.
                 None if previous_unknown && self.goes_on_behind_missing(end, next.map(|n| n.0))? => {
                     "the journal continues after a missing segment".to_owned()
                 }
@@ -233,7 +240,7 @@ impl Journal {
             let what = format!("the group does not verify, and {why}");
             steps.push(Step::Hole(Hole { at: end, to, what, records: records_missing }));
             if last.take().is_none() && to == end {
-                // It does not belong here, whatever was before it.
+                // This header does not fit here regardless of the previous checksum, so skip it.
                 rest.next();
             }
             records = (to.segment == end.segment).then_some(records_missing.map(|r| r.1)).flatten();

@@ -1,4 +1,4 @@
-//! Records come back as they were written; nothing that was cut or changed passes.
+//! Tests that records round-trip, and that truncation and corruption are detected.
 
 use super::*;
 use crate::Kill;

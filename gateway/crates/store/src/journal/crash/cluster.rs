@@ -1,5 +1,5 @@
-//! The crash simulation on a mirror: after each crash the same machine, an outdated one or an empty one takes over, and
-//! the database may fail over too.
+//! Runs the crash simulation on a mirrored store. After each crash the same node, an outdated node or an
+//! empty node takes over, and the database may also fail over.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub(super) fn run(seed: u64) -> (Checked, Seen) {
 }
 
 impl World {
-    /// Returns the machine's files, after a takeover if there is a mirror.
+    /// Returns the node's files, after a takeover if there is a mirror.
     pub(super) fn files_to_serve(&mut self) -> Result<Arc<dyn Files>, ReplicaError> {
         let local: Arc<dyn Files> = Arc::new(self.files.clone());
         let Some(Cluster { mirror, last_holder, .. }) = &mut self.cluster else { return Ok(local) };

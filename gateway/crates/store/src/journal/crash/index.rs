@@ -1,5 +1,5 @@
-//! The queue index in the crash simulation: owners are offloaded and loaded between all other work, and the folder is
-//! lost, replaced or damaged between starts.
+//! The queue index in the crash simulation. Owners are offloaded and loaded between other operations, and the
+//! index directory is lost, replaced or damaged between starts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,20 +9,20 @@ use crate::index::{STALE_INDEXES, Setup, WRONG_REBUILDS};
 use crate::table::sim::{Content, SimFolder};
 use crate::{Id, Lookup, OwnerId, Recovered, RecoveredMessage, Store, Summary};
 
-/// The first is not indexed.
+/// The owners of the simulated messages. The first owner is not indexed.
 pub(super) const OWNERS: [OwnerId; 4] = [OwnerId(7), OwnerId(8), OwnerId(9), OwnerId(10)];
 
 pub(super) fn owner_of(id: Id) -> OwnerId {
     OWNERS[(id.counter() / 2 % 4) as usize]
 }
 
-/// The caller's side of the index.
+/// The state that a user of the index keeps.
 #[derive(Default)]
 pub(super) struct Caller {
-    /// `None` in a run without an index.
+    /// The index directory, or `None` in a run without an index.
     folder: Option<SimFolder>,
     older_copy: Content,
-    /// Whether the folder's summaries may be out of date through no fault of the store.
+    /// Whether the test has tampered with the index, so that its summaries may be stale.
     is_tampered: bool,
     offloaded: BTreeMap<OwnerId, Summary>,
     pub(super) loading: BTreeMap<OwnerId, Option<Lookup>>,
@@ -37,12 +37,12 @@ impl Caller {
         Some(Setup { folder: Arc::new(self.folder.clone()?), owners: 8..=10, bytes_max: 0 })
     }
 
-    /// Whether only the index knows where this message is.
+    /// Returns `true` if this message's location is known only to the index.
     pub(super) fn is_offloaded(&self, id: Id) -> bool {
         self.offloaded.get(&owner_of(id)).is_some_and(|summary| id <= summary.last)
     }
 
-    /// Forgets what the previous start left in memory.
+    /// Clears the in-memory state of the previous start.
     pub(super) fn forget(&mut self) {
         self.offloaded.clear();
         self.loading.clear();
@@ -56,7 +56,7 @@ fn summary_of<'a>(messages: impl IntoIterator<Item = &'a RecoveredMessage>) -> S
 }
 
 impl World {
-    /// What may happen to the folder while the process is down.
+    /// Applies a random fault to the index directory while the store is stopped.
     pub(super) fn tamper_with_index(&mut self) {
         let Some(folder) = self.caller.folder.clone() else { return };
         folder.crash(&mut self.random);
@@ -76,7 +76,7 @@ impl World {
         WRONG_REBUILDS.set(0);
     }
 
-    /// Checks the summaries of a start against the journal, and adds their messages to `recovered`.
+    /// Checks the summaries returned at startup against the journal, and adds their messages to `recovered`.
     pub(super) fn expand_summaries(&mut self, recovered: &mut Recovered) -> Checked {
         self.caller.forget();
         let Some(mut index) = self.journal().queue_index() else { return Ok(()) };
@@ -147,7 +147,7 @@ impl World {
             }
             None => {
                 self.submit();
-                // If the disk has stopped, the next start comes first.
+                // The disk has crashed, so skip this check. A restart follows.
                 let Ok(messages) = self.journal().entries(owner).read() else { return Ok(()) };
                 messages
             }
@@ -176,7 +176,7 @@ impl World {
     }
 }
 
-/// The index of another store.
+/// Returns the index of a different store.
 fn foreign_index(seed: u64) -> Content {
     let mut other = World::new(seed);
     other.caller = Caller::new(true);

@@ -1,4 +1,4 @@
-//! Counts the situations that a simulation has reached, because what never happened was not tested.
+//! Counts the situations that a simulation has reached, so that a test can assert that it covered them all.
 
 macro_rules! counts {
     ($($name:ident),+) => {
@@ -12,7 +12,7 @@ macro_rules! counts {
                 $(self.$name += other.$name;)+
             }
 
-            /// Whether each of them has happened.
+            /// Returns `true` if every situation has occurred.
             pub(super) fn is_everything(&self) -> bool {
                 $(self.$name > 0)&&+
             }

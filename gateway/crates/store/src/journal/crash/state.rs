@@ -1,4 +1,4 @@
-//! What a store holds, in a form that can be compared.
+//! A comparable model of a store's contents.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use crate::{Id, KeyedChange, Recovered, UnitId};
 
 type Changes = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
-/// What a store holds, as its user sees it.
+/// The contents of a store as its user sees them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct State {
     pub(super) messages: BTreeSet<Id>,
@@ -49,7 +49,7 @@ pub(super) fn state_of(recovered: &Recovered) -> State {
 }
 
 impl World {
-    /// Whether the second reader, which knows disk-format.md and not this code, has found the same.
+    /// Checks that the second reader, which is written only from disk-format.md, found the same contents.
     pub(super) fn agrees(&self, recovered: &Recovered, held: &Held) -> Checked {
         let keyed = recovered.keyed.iter().map(|(key, value)| (key.clone(), value.to_vec()));
         if keyed.collect::<BTreeMap<_, _>>() != held.keyed {

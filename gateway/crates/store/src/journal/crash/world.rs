@@ -1,4 +1,4 @@
-//! Random work on a simulated disk, and what must be there after each crash.
+//! The random workload of the crash simulation, and the model of what must survive each crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,18 +30,19 @@ pub(super) struct World {
     clock_ms: u64,
     values: u32,
     pub(super) places: BTreeMap<Id, Place>,
-    /// What the body of each is made from: a hand-over keeps it.
+    /// The seed from which each message's body is generated. A transferred message keeps its seed.
     pub(super) contents: BTreeMap<Id, u64>,
     pub(super) issued: BTreeSet<Id>,
     open: BTreeMap<UnitId, Unit>,
     state: State,
-    /// What was acknowledged or shown, and what may be there beyond it, with the batch that makes it so.
+    /// The last state that was acknowledged or recovered. `later` holds the newer states that may also
+    /// survive, each with the number of the batch that produces it.
     pub(super) base: State,
     later: Vec<(u64, State)>,
-    /// How often something happened that the test is about.
+    /// Counts of the situations that the simulation has reached.
     pub(super) seen: Seen,
     pub(super) caller: Caller,
-    /// Faults are this many times rarer, so that the index gets to do more between them.
+    /// The factor by which faults are made rarer, so that the index does more work between them.
     pub(super) calmness: u32,
     pub(super) cluster: Option<Cluster>,
 }
@@ -80,7 +81,7 @@ impl World {
         self.journal.as_mut().unwrap()
     }
 
-    /// Opens, with crashes in it, until it is open; then compares.
+    /// Opens the store, retrying after injected crashes, and compares the recovered state with the model.
     fn up(&mut self) -> Checked {
         for attempt in 0.. {
             let calm = attempt >= 5;
@@ -100,7 +101,7 @@ impl World {
                 }
                 Err(error) => return Err(format!("the takeover failed: {error}")),
             };
-            // The first reader has not written anything yet.
+            // Run the second reader first, because opening the store writes to it.
             let before = self.random.one_in(3).then(|| second_reader::read(&self.files));
             self.told = Arc::default();
             let watch = Arc::clone(&self.told) as Arc<dyn Watch>;
@@ -207,7 +208,7 @@ impl World {
         self.put_content(batch, unit, content, file)
     }
 
-    /// The second half of a body, in a file of its own. Without one if that fails.
+    /// Writes the second half of a body to a body file. Returns `None` if the write fails.
     fn write_file(&mut self, content: u64) -> Option<BodyFile> {
         let body = body_of(content);
         let file = self.journal().body_files().write(&body[body.len() / 2..]).ok();
@@ -222,7 +223,8 @@ impl World {
         content: u64,
         file: Option<BodyFile>,
     ) -> Id {
-        // The id is known only afterwards: the envelope follows from it, so it is computed ahead and checked.
+        // The envelope contains the id, which the batch only assigns later. Predict the id here and check it
+        // below.
         let id = Id::new(batch.start(), batch.next_id);
         let message = NewMessage {
             unit,
@@ -251,13 +253,13 @@ impl World {
         self.state.messages.iter().copied()
     }
 
-    /// The messages that undecided units have written or will delete.
+    /// Returns the ids of the messages that undecided units have written or will delete.
     pub(super) fn undecided_ids(&self) -> impl Iterator<Item = Id> {
         let units = self.open.values().chain(self.state.prepared.values());
         units.flat_map(|unit| unit.messages.iter().chain(&unit.kills)).copied()
     }
 
-    /// A message that no unit holds and that is not offloaded.
+    /// Picks a random message that is not offloaded and that no unit will delete.
     fn free_message(&mut self) -> Option<Id> {
         let held: BTreeSet<Id> =
             self.open.values().chain(self.state.prepared.values()).flat_map(|u| &u.kills).copied().collect();
@@ -295,7 +297,7 @@ impl World {
         *self.open.keys().nth(index).unwrap()
     }
 
-    /// A unit to be decided: an open one or a prepared one.
+    /// Removes a random open or prepared unit from the model, for the caller to commit or back out.
     fn decide(&mut self) -> Option<(UnitId, Unit)> {
         let units: Vec<UnitId> = self.open.keys().chain(self.state.prepared.keys()).copied().collect();
         let unit = *units.get(self.random.below(units.len() as u32) as usize)?;
@@ -365,7 +367,8 @@ impl World {
                 world.set((key.clone(), value.clone()));
                 batch.keyed(None, KeyedChange { key, value: value.map(Bytes::from) });
             }),
-            // Hand-over: a new message with the body of the old one, that one's death and a mark, made real together.
+            // A transfer: atomically add a message with the old one's body, delete the old one, and update a
+            // mark.
             _ => {
                 if let Some(id) = self.free_message() {
                     let change = self.change();
@@ -418,7 +421,7 @@ impl World {
         self.journal().maintain(clock);
     }
 
-    /// Takes a checkpoint, and usually lets the index follow it.
+    /// Takes a checkpoint, and usually lets the index flush afterwards.
     fn checkpoint(&mut self) {
         drop(self.journal().snapshot());
         self.maintain();
@@ -428,7 +431,7 @@ impl World {
         }
     }
 
-    /// Lets compaction move something. Whoever keeps places may take up the new ones or not.
+    /// Runs a compaction step. The caller accepts only some of the new locations.
     fn compact(&mut self) {
         self.with_batch(|world, batch| {
             let World { journal, places, random, seen, caller, .. } = world;
@@ -448,7 +451,7 @@ impl World {
         });
     }
 
-    /// The process goes on after a failure, without a new one.
+    /// Recovers from a failure in the same process, without a restart.
     fn recover(&mut self) -> Checked {
         self.batch = None;
         self.caller.forget();
@@ -476,7 +479,7 @@ impl World {
                 }
                 Ok(())
             }
-            // The process ends.
+            // A failed recovery terminates the process.
             Err(StoreError::Io { .. }) => {
                 self.down();
                 self.up()
@@ -485,7 +488,7 @@ impl World {
         }
     }
 
-    /// Takes up what the watch was told, and restarts if it was a failure.
+    /// Applies the watch's notifications to the model, and recovers or restarts after a failure.
     fn settle(&mut self) -> Checked {
         let durable = self.told.durable.lock().unwrap().batch;
         while self.later.first().is_some_and(|l| l.0 <= durable) {
@@ -564,11 +567,11 @@ impl World {
 
     fn settle_without_restart(&mut self) {
         self.told.failed.lock().unwrap().clear();
-        // The error is the same as the fuse's or the failing sync's: what was acknowledged stays so.
+        // Any error is from an injected crash or sync failure. Acknowledged data must still survive.
         let _ = self.settle();
     }
 
-    /// Everything durable, then everything dies: does the room come back?
+    /// Makes everything durable, deletes it all, and checks that the disk space is reclaimed.
     fn finish(&mut self) -> Checked {
         self.calm();
         self.submit();
@@ -611,7 +614,7 @@ impl World {
 }
 
 impl World {
-    /// A little work without faults, and a clean stop.
+    /// Runs a short workload without faults, and closes the store cleanly.
     pub(super) fn run_briefly(&mut self) {
         let options =
             OpenOptions { index: false, segment_bytes: 0, ..OpenOptions::new("", Arc::new(Told::default())) };
@@ -623,7 +626,7 @@ impl World {
         self.journal.take().into_iter().for_each(|journal| drop(journal.close()));
     }
 
-    /// Random work without faults, up to a moment at which everything is claimed.
+    /// Runs a random workload without faults, and stops when every group is claimed.
     pub(super) fn run_until_claimed(&mut self) -> Checked {
         self.up()?;
         for _ in 0..60 {

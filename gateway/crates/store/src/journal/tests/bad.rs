@@ -1,20 +1,21 @@
-//! Bad input: a store with any byte flipped, any file missing, cut, doubled, or taken from another store is refused with
-//! the place named, or holds everything that was acknowledged; never silently less.
+//! Tests with corrupted stores: flipped bytes, and files that are missing, truncated, doubled or from another
+//! store. Each store must be rejected with the location of the damage, or hold all acknowledged data. Data
+//! must never be lost silently.
 
 use super::*;
 use crate::files::Files;
 use crate::{Commit, Id, KeyedChange, Prepare};
 
-/// What is in the store, with every body read.
+/// The contents of a store, including all bodies.
 #[derive(Debug, PartialEq, Eq)]
 struct Content {
     keyed: Vec<(Vec<u8>, Bytes)>,
-    /// The body, or none where reading it is an error that says so.
+    /// Each message's id and body. The body is `None` if reading it reports damage.
     messages: Vec<(Id, Option<Bytes>)>,
     prepared: usize,
 }
 
-/// A small store with some of everything: two starts, a sealed segment, a body in a file, prepared and open units.
+/// Builds a small store with two starts, a sealed segment, a body file, and prepared and open units.
 fn small_store() -> Rig {
     let mut rig = Rig::new();
     let first: Vec<Stored> = (0..5).map(|number| rig.put(100 * number)).collect();
@@ -62,7 +63,7 @@ fn content(files: SimFiles) -> Result<Content, StoreError> {
     Ok(Content { keyed: recovered.keyed.clone(), messages, prepared: recovered.prepared.len() })
 }
 
-/// Whether `got` is the store, at most with bodies that say that they are damaged.
+/// Returns `true` if `got` equals `expected`, except for bodies that are reported as damaged.
 fn is_whole(got: &Content, expected: &Content) -> bool {
     got.keyed == expected.keyed
         && got.prepared == expected.prepared
@@ -101,7 +102,7 @@ fn every_flipped_byte_is_refused_with_its_place_or_harmless() {
     for path in all_files(&rig.files) {
         let bytes = rig.files.content(&path).unwrap();
         for (at, byte) in bytes.iter().enumerate() {
-            // Rows of zeros are what was never written, or padding: some of them will do.
+            // Zeros are mostly padding or unwritten space, so test only a sample of them.
             if *byte == 0 && at % 61 != 0 {
                 continue;
             }
@@ -140,7 +141,8 @@ fn files_that_are_missing_cut_or_doubled_are_refused_or_harmless() {
         let files = rig.files.fork(1);
         files.set_content(&path, [bytes.as_slice(), &bytes].concat());
         check(files, "doubled");
-        // What nothing behind it claims may be cut without a trace (disk-format.md 6): the last segment up to its mark.
+        // Truncation of data that no later group claims is undetectable (see "Reading a store" in
+        // disk-format.md). Skip the last segment up to its mark.
         let last = rig.headers(2).iter().map(|h| h.end().offset as usize).max().unwrap_or(0);
         for length in (0..bytes.len()).step_by(487).chain([1, 4095, 4096, 4097]) {
             if length >= bytes.len() || (path.ends_with("00000002.seg") && length < last) {
@@ -175,7 +177,7 @@ fn files_of_another_store_are_refused_or_harmless() {
     }
 }
 
-/// A copy of a running store that was made file by file, in any order, without asking anybody.
+/// Simulates a partial file-by-file copy of a running store, made without a snapshot.
 #[test]
 fn a_directory_half_copied_is_refused_or_whole() {
     let rig = small_store();
@@ -191,7 +193,7 @@ fn a_directory_half_copied_is_refused_or_whole() {
         let has_journal = Files::list(&files, "journal").unwrap().iter().any(|name| name.ends_with(".seg"));
         match content(files) {
             Err(error) => assert!(is_named(&error), "{kept:b}: {error}"),
-            // Nothing of a store but perhaps its checkpoint: that is an empty directory.
+            // A directory with no segments, and at most a checkpoint, counts as empty.
             Ok(got) if got.messages.is_empty() => assert!(!has_journal, "{kept:b}: {got:?}"),
             Ok(got) => assert!(is_whole(&got, &expected), "{kept:b}: {got:?}"),
         }

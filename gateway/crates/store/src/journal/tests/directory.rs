@@ -1,4 +1,5 @@
-//! The data directory: one process, versions, what cannot be used, and the committer's own thread.
+//! Tests of the data directory: locking, format versions, unusable or replaced directories, and the committer
+//! thread.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -31,7 +32,7 @@ fn a_directory_that_cannot_be_made_is_a_clear_error() {
     assert!(path.ends_with("file/data"), "{path}");
 }
 
-/// Like the simulated disk, but nothing can be created on it.
+/// A simulated disk on which creating a file fails.
 #[derive(Debug)]
 struct ReadOnly(SimFiles);
 
@@ -130,7 +131,7 @@ fn the_thread_claims_after_idling() {
     }
 }
 
-/// The files of a directory with their contents, the index left out, which is derived.
+/// Returns the files of a store with their contents, excluding the derived index.
 fn contents(directory: &Path) -> std::collections::BTreeMap<std::path::PathBuf, Vec<u8>> {
     [directory.to_owned(), directory.join("journal")]
         .iter()
@@ -158,7 +159,7 @@ fn a_directory_that_is_removed_while_in_use_is_a_failure() {
     let failed = told.failed.lock().unwrap().clone();
     let [StoreError::Replaced { directory }] = &failed[..] else { panic!("{failed:?}") };
     assert_eq!(Path::new(directory), data);
-    // What is handed over now is not acknowledged.
+    // A batch that is submitted now must not be acknowledged.
     let mut batch = journal.begin();
     batch.message(message(10));
     let position = journal.submit(batch);
@@ -192,7 +193,7 @@ fn a_stop_writes_nothing_into_the_directory_of_another_store() {
     }
 }
 
-/// A new segment would be created in it, too.
+/// Without the check, a segment roll would create its file in the other store's directory.
 #[test]
 fn no_segment_is_begun_in_the_directory_of_another_store() {
     let parent = tempfile::tempdir().unwrap();

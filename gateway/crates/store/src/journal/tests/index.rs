@@ -1,4 +1,5 @@
-//! The derived index: it never changes an answer, whatever is done to its folder (store.md#the-queue-index).
+//! Tests that the derived index never changes a result, whatever happens to its directory
+//! (store.md#the-queue-index).
 
 use std::path::Path;
 
@@ -24,7 +25,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Opens with an index for owners 1 to 9, and waits until it is ready.
+/// Opens the store with an index for owners 1 to 9, and waits until the index is ready.
 fn open_indexed(directory: &Path) -> (Box<Journal>, Recovered) {
     let options = OpenOptions::new(directory, Arc::new(Told::default()));
     let (mut journal, recovered) = Journal::open_indexed(options, 1..=9).unwrap();
@@ -34,7 +35,7 @@ fn open_indexed(directory: &Path) -> (Box<Journal>, Recovered) {
     (Box::new(journal), recovered)
 }
 
-/// Adds messages for each owner, offloads all owners and closes. Returns all messages.
+/// Adds messages for each owner, offloads all owners and closes the store. Returns all messages by owner.
 fn add_and_offload(directory: &Path) -> Vec<Vec<RecoveredMessage>> {
     let (mut journal, _) = open_indexed(directory);
     let mut batch = journal.begin();
@@ -53,8 +54,8 @@ fn add_and_offload(directory: &Path) -> Vec<Vec<RecoveredMessage>> {
     all
 }
 
-/// Starts, and checks that every message is either recovered or summed up, and can be loaded. Returns whether the start and
-/// all loads were served by sled.
+/// Opens the store, and checks that every message is either recovered or counted in a summary, and can be
+/// loaded. Returns whether sled served the startup and all loads.
 fn check_start(directory: &Path, wanted: &[Vec<RecoveredMessage>]) -> bool {
     let (mut journal, recovered) = open_indexed(directory);
     let mut index = journal.queue_index().unwrap();
@@ -168,7 +169,7 @@ fn cold_entries_are_kept_until_the_next_start() {
     assert_eq!((cold.get(one, 1), cold.get(two, 1)), (None, None));
 }
 
-/// Those of one owner among others, on disk and not yet, of a unit that is decided and of one that is not.
+/// Covers interleaved owners, written and unwritten batches, and committed and open units.
 #[test]
 fn the_entries_of_an_owner_are_read_from_the_journal() {
     let mut rig = Rig::new();

@@ -1,4 +1,5 @@
-//! Groups, claims, start groups, damage and tail, checkpoints, dropping: store.md#records-units-and-groups to 5.
+//! Tests of groups, claims, start groups, damage and torn tails, checkpoints and segment removal. See
+//! store.md#records-units-and-groups and the sections after it.
 
 use super::super::shared::Job;
 use super::*;
@@ -131,7 +132,7 @@ fn a_start_goes_on_in_a_new_segment_under_a_new_number() {
     rig.reopen().unwrap();
     let log = rig.files.take_log();
     let first = log.iter().position(|l| l == "create journal/00000002.seg").unwrap();
-    // Nothing is removed or cleaned before the start group, its mark and the checkpoint are durable.
+    // Nothing is removed before the start group, its mark and the checkpoint are durable.
     let expected = [
         "create journal/00000002.seg",
         "write journal/00000002.seg",
@@ -145,12 +146,11 @@ fn a_start_goes_on_in_a_new_segment_under_a_new_number() {
         "rename checkpoint",
         "sync directory ",
     ];
-    // The first segment holds nothing that is not copied: it is kept to be
-    // written again, last of all.
+    // All records of the first segment were copied, so it becomes a spare as the last step.
     assert_eq!(log[first..first + expected.len()], expected);
     assert_eq!(log[first + expected.len()..], ["rename journal/spare-1"]);
     let headers = rig.headers(2);
-    // The put is not claimed by anything, so the start goes on before it and holds a copy.
+    // No group claims the put, so the start group continues from before it and contains a copy.
     let from = Spot { segment: 1, offset: end.offset - 4096 };
     assert_eq!(headers[0].kind, GroupKind::Start { from });
     assert_eq!((headers[0].start, headers[0].records), (2, 1));
@@ -177,7 +177,8 @@ fn a_crash_loop_does_not_pile_up_segments() {
     }
 }
 
-/// A journal with five puts, and where the groups are.
+/// Returns a journal with five puts in separate groups, and the stored messages. With `claimed`, a mark
+/// follows them.
 fn five_puts(claimed: bool) -> (Rig, Vec<Stored>) {
     let mut rig = Rig::new();
     let stored = (0..5).map(|_| rig.put(3000)).collect();
@@ -222,7 +223,7 @@ fn a_flipped_byte_before_a_start_group_is_damage_by_its_word() {
     let (mut rig, stored) = five_puts(true);
     let before = rig.files.content("checkpoint").unwrap();
     rig.reopen().unwrap();
-    // As if the crash had come before the checkpoint of that start.
+    // Simulate a crash before the new start wrote its checkpoint.
     let files = rig.files.fork(2);
     files.set_content("checkpoint", before);
     files.flip("journal/00000001.seg", stored[4].place.offset as usize + 500, 1);
@@ -238,7 +239,7 @@ fn what_lies_between_a_cut_and_its_start_group_is_void_for_ever() {
     let before = rig.files.content("checkpoint").unwrap();
     rig.files.flip("journal/00000001.seg", stored[4].place.offset as usize + 500, 1);
     assert_eq!(rig.reopen().unwrap().messages.len(), 4);
-    // The checkpoint is lost with its directory entry, and the tail is whole again: it stays void.
+    // Revert to the old checkpoint and repair the tail. The discarded tail must still be ignored.
     let files = rig.files.fork(2);
     files.set_content("checkpoint", before);
     files.flip("journal/00000001.seg", stored[4].place.offset as usize + 500, 1);
@@ -253,7 +254,7 @@ fn a_start_group_that_is_torn_and_not_claimed_never_was() {
     rig.journal().idle_inline();
     rig.journal = None;
     rig.files.kill();
-    // The checkpoint's two syncs, the creation, and into the write of the start group.
+    // Allow the checkpoint's two syncs and the segment's creation, then crash while writing the start group.
     rig.files.set_fuse(Some(3));
     assert!(matches!(rig.open(), Err(StoreError::Io { .. })));
     rig.files.power_loss();
@@ -265,7 +266,7 @@ fn a_start_group_that_is_torn_and_not_claimed_never_was() {
 #[test]
 fn a_body_cannot_forge_a_group() {
     let mut rig = Rig::new();
-    // A header that would claim more than there is, at every boundary that lies within the body.
+    // Put a forged header with an excessive claim at every block boundary inside the body.
     let mut body = vec![b'x'; 20_000];
     let begin = 2 * 4096 + 80 + 72 + 8;
     for at in (3 * 4096..begin + 16_000).step_by(4096) {
@@ -287,7 +288,7 @@ fn a_body_cannot_forge_a_group() {
     let stored = rig.write(|batch| batch.message(NewMessage { body, ..message(0) }));
     assert_eq!(stored.place.offset as usize + 72 + 8, begin);
     rig.files.flip("journal/00000001.seg", begin + 100, 1);
-    // Torn, and nothing that counts claims it: a tail.
+    // The group is damaged and no valid header claims it, so it counts as a torn tail.
     assert_eq!(rig.reopen().unwrap().messages.len(), 0);
 }
 
@@ -379,7 +380,7 @@ fn an_acknowledgement_pins_no_segment() {
     let mut rig = Rig::new();
     let old = rig.put(10);
     while rig.put(20_000).place.segment == 1 {}
-    // The death is written into a later segment than the message, and the key lives in it.
+    // The deletion is written to a later segment than the message, and the same commit holds a live key.
     rig.write(|batch| {
         let mut commit = Commit::default();
         commit.kill(old.id, old.place);
@@ -449,7 +450,8 @@ fn a_clean_stop_seals_claims_and_leaves_nothing_to_replay() {
     assert_eq!(rig.headers(2)[0].records, 0, "nothing had to be copied");
 }
 
-/// The core reads where the next group begins, the committer takes that block for a mark, then gets the checkpoint.
+/// Covers a race: the core reads the next group's offset for a checkpoint, and the committer goes idle before
+/// it receives the checkpoint. It must not write a mark at that offset.
 #[test]
 fn a_checkpoint_is_not_lost_to_a_mark() {
     for idle_first in [true, false] {
@@ -473,7 +475,7 @@ fn a_checkpoint_is_not_lost_to_a_mark() {
     }
 }
 
-/// The same with the last checkpoint, while one before it is still being done.
+/// Covers the race between a mark and the final checkpoint, while an earlier checkpoint is still in progress.
 #[test]
 fn the_checkpoint_of_a_clean_close_is_not_lost_to_a_mark() {
     let mut rig = Rig::new();
@@ -490,11 +492,11 @@ fn the_checkpoint_of_a_clean_close_is_not_lost_to_a_mark() {
     assert_eq!(rig.reopen().unwrap().messages.len(), 1);
 }
 
-/// A reader that is slow holds no batch in memory once it is on disk.
+/// A slow reader must not keep a batch in memory after the batch is on disk.
 #[test]
 fn a_handle_reads_the_batch_while_it_is_there_and_the_segment_after_that() {
     let mut rig = Rig::new();
-    // Of the batches that are not on disk two go into segments that do not exist yet.
+    // Two of these unwritten batches belong to segments that do not exist yet.
     let stored: Vec<Stored> = (0..3).map(|_| rig.submit(|batch| batch.message(message(40_000)))).collect();
     assert_eq!(stored.last().unwrap().place.segment, 3);
     let handles: Vec<_> = stored.iter().map(|s| rig.journal().body(s.id, s.place)).collect();
@@ -541,7 +543,7 @@ fn units_cut_off_by_a_crash_get_dead_bits() {
     rig.journal().idle_inline();
     assert_eq!(rig.reopen().unwrap(), Recovered::default());
     assert_eq!(rig.journal().ledger.units(), (vec![], vec![]));
-    // Also when its commit comes too late: the unit is of another start.
+    // A late commit has no effect, because the unit belongs to an earlier start.
     rig.write(|batch| batch.commit(Commit { unit: Some(unit), ..Commit::default() }));
     assert_eq!(rig.reopen().unwrap(), Recovered::default());
     assert_eq!(rig.segments().len(), 1);

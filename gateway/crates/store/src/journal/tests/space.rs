@@ -1,4 +1,4 @@
-//! Space on disk: reserved ahead in steps, given back, and what happens when there is none.
+//! Tests of disk space: preallocation in steps, release, and behaviour on a full disk.
 
 use std::os::unix::fs::MetadataExt;
 use std::sync::atomic::Ordering;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::*;
 use crate::Room;
 
-/// What a segment of the usual size grows by, and the small one of a [`Rig`].
+/// The preallocation step of a segment of the default size. `SMALL_STEP` is the step of a [`Rig`].
 const STEP: u64 = 4 << 20;
 const SMALL_STEP: usize = 32 << 10;
 
@@ -46,7 +46,7 @@ fn twenty_five_kills_leave_at_most_one_step_each() {
         let mut batch = journal.begin();
         batch.message(message(10));
         journal.submit(batch);
-        // Dropped, not closed: the segment is neither sealed nor shortened.
+        // Drop without closing, so that the segment is neither sealed nor truncated.
         drop(journal);
     }
     let segments: Vec<u64> = std::fs::read_dir(directory.path().join("journal"))
@@ -65,12 +65,12 @@ fn a_start_works_with_less_than_a_segment_free() {
     let mut rig = Rig::new();
     rig.put(10);
     rig.fill_disk();
-    // One step, and the checkpoint.
+    // Leave space for one step and the checkpoint.
     rig.files.set_room(Some(SMALL_STEP as u64 + 8192));
     let recovered = rig.reopen().unwrap();
     let entry = recovered.messages[0];
     assert_eq!(rig.journal().body(entry.id, entry.place).read().unwrap().body.len(), 10);
-    // What is small can be drained, and a clean stop needs no room but the checkpoint's.
+    // A small store can be drained, and a clean close needs space only for the checkpoint.
     rig.kill(&Stored { id: entry.id, order: entry.order, place: entry.place });
     rig.journal.take().unwrap().close().unwrap();
     rig.files.set_room(None);
@@ -116,7 +116,8 @@ fn without_any_room_a_write_fails_clearly_and_loses_nothing_acknowledged() {
     }
 }
 
-/// store.md#a-full-or-failing-disk: intake pauses, what drains goes on out of the reserve, intake resumes by itself.
+/// Intake pauses, draining continues from the reserve, and intake resumes automatically
+/// (store.md#a-full-or-failing-disk).
 #[test]
 fn a_full_disk_pauses_intake_and_gives_the_reserve_to_those_who_drain() {
     let mut rig = Rig::new();
@@ -125,7 +126,7 @@ fn a_full_disk_pauses_intake_and_gives_the_reserve_to_those_who_drain() {
     assert_eq!(rig.journal().room(), Room::Enough, "nothing has been asked for yet");
     let mut drained = 0;
     for one in &stored {
-        // Each takes a block of its own, so the reserve is needed soon.
+        // Each deletion takes a whole block, so the reserve is soon needed.
         rig.kill(one);
         drained += 1;
         rig.checkpoint();
@@ -141,7 +142,7 @@ fn a_full_disk_pauses_intake_and_gives_the_reserve_to_those_who_drain() {
     assert!(rig.told.failed.lock().unwrap().is_empty(), "{:?}", rig.told.failed.lock().unwrap());
     assert_eq!(rig.journal().stat().messages, 0);
     assert!(rig.told.turns.load(Ordering::Relaxed) > 0, "the core is told that it may look");
-    // What was drained is room again, as much as the reserve had and more.
+    // Draining has freed more than enough space to refill the reserve.
     rig.look_for_room();
     assert_eq!(rig.journal().room(), Room::Enough);
     rig.put(20_000);
@@ -165,7 +166,7 @@ fn a_start_on_a_full_disk_uses_the_reserve_and_takes_nothing_in() {
     assert_eq!(rig.reopen().unwrap(), Recovered::default());
 }
 
-/// The step comes before the write of the group that needs it, and no mark ever needs one.
+/// A step is preallocated before the group that needs it is written. A mark never needs a new step.
 #[test]
 fn a_segment_grows_only_when_a_group_needs_it() {
     let mut rig = Rig::new();

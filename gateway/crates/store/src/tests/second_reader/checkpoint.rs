@@ -1,4 +1,4 @@
-//! The checkpoint: disk-format.md 5. What is done with it stands in the parent.
+//! Parses the checkpoint file (see "Checkpoint" in disk-format.md).
 
 use std::collections::BTreeSet;
 
@@ -6,18 +6,18 @@ use super::raw::{Cursor, crc32};
 use super::segments::Spot;
 
 const MAGIC: &[u8] = b"MQECKPT2";
-/// Of version 1: without random bits in the list.
+/// The magic of version 1, whose segment list has no random bits.
 const MAGIC_1: &[u8] = b"MQECKPT1";
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Checkpoint {
     pub(super) start: u32,
     pub(super) bits: u64,
-    /// P.
+    /// The checkpoint's position, called P in disk-format.md.
     pub(super) position: Spot,
-    /// The checksum of the group that ends there.
+    /// The checksum of the group that ends at `position`.
     pub(super) before: u32,
-    /// By number, each once.
+    /// The listed segments, sorted by number and without duplicates.
     pub(super) segments: Vec<Listed>,
     pub(super) open: BTreeSet<u64>,
     pub(super) prepared: BTreeSet<u64>,
@@ -28,22 +28,22 @@ pub(super) struct Listed {
     pub(super) number: u32,
     pub(super) end: u32,
     pub(super) records: u32,
-    /// Of the start that wrote it.
+    /// The random bits of the start that wrote the segment. `None` in version 1.
     pub(super) bits: Option<u64>,
     dead: Vec<u8>,
 }
 
 impl Listed {
-    /// Of a record that is not in the list, nothing is known: it does not live by this list.
+    /// Returns `true` if the record's dead bit is set, or the record is beyond the bitmap.
     pub(super) fn is_dead(&self, number: usize) -> bool {
         self.dead.get(number / 8).is_none_or(|byte| byte >> (number % 8) & 1 == 1)
     }
 }
 
-/// Reads the two copies.
+/// Parses a checkpoint file, which holds two copies.
 ///
-/// Chosen: a copy must lie within its half; of a length that is odd or a half that is no whole number of blocks
-/// nothing more is made, since one copy that verifies is enough.
+/// Interpretation: each copy must fit within its half of the file. An odd length, or a half that is not a
+/// whole number of blocks, is tolerated because one valid copy is enough.
 pub(super) fn read(file: &[u8]) -> Result<Checkpoint, &'static str> {
     let (first, second) = file.split_at(file.len() / 2);
     let (has_bits, rest) = match (copy(first), copy(second)) {
@@ -74,7 +74,7 @@ fn content(cursor: &mut Cursor<'_>, has_bits: bool) -> Option<Checkpoint> {
     let (start, bits) = (cursor.u32()?, cursor.u64()?);
     let position = Spot { segment: cursor.u32()?, offset: cursor.u32()? };
     let before = cursor.u32()?;
-    // The counters matter to who goes on writing.
+    // Skip the id counters, which only a writer needs.
     cursor.take(16)?;
     let mut segments = Vec::new();
     for _ in 0..cursor.u32()? {
@@ -93,7 +93,7 @@ fn units(cursor: &mut Cursor<'_>) -> Option<BTreeSet<u64>> {
     Some(cursor.ids(count)?.into_iter().collect())
 }
 
-/// Chosen: a list that contradicts itself or P is damage.
+/// Interpretation: a segment list that contradicts itself or the checkpoint's position is damage.
 fn check(checkpoint: Checkpoint) -> Result<Checkpoint, &'static str> {
     if checkpoint.segments.windows(2).any(|pair| matches!(pair, [a, b] if a.number == b.number)) {
         return Err("it lists a segment twice");

@@ -1,6 +1,6 @@
-//! Numbers and checksums, as the first page of disk-format.md has them. What the bytes mean is told elsewhere.
+//! Little-endian integers and checksums, as the introduction of disk-format.md defines them.
 
-/// CRC-32 (ISO-HDLC).
+/// Computes the CRC-32 (ISO-HDLC) of `bytes`.
 pub(super) fn crc32(bytes: &[u8]) -> u32 {
     let mut crc = u32::MAX;
     for byte in bytes {
@@ -17,7 +17,7 @@ static TABLE: [u32; 256] = {
         let mut value = index as u32;
         let mut bit = 0;
         while bit < 8 {
-            // 0x04C11DB7 with its bits the other way round.
+            // The polynomial 0x04C11DB7 with its bits reversed.
             value = if value & 1 == 1 { (value >> 1) ^ 0xEDB8_8320 } else { value >> 1 };
             bit += 1;
         }
@@ -27,7 +27,7 @@ static TABLE: [u32; 256] = {
     table
 };
 
-/// Takes from the front; none as soon as there is not enough.
+/// Reads values from the front of a slice. Each method returns `None` if too few bytes remain.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Cursor<'a> {
     pub(super) rest: &'a [u8],
@@ -60,7 +60,7 @@ impl<'a> Cursor<'a> {
         Some(u64::from_le_bytes(self.take(8)?.try_into().ok()?))
     }
 
-    /// That many ids. The length is checked before anything is kept.
+    /// Reads `count` ids. The length is checked before anything is allocated.
     pub(super) fn ids(&mut self, count: u32) -> Option<Vec<u64>> {
         let bytes = usize::try_from(count).ok()?.checked_mul(8)?;
         let mut ids = Cursor::over(self.take(bytes)?);

@@ -1,6 +1,7 @@
-//! Records: disk-format.md 3, their bytes. What they mean is in `state`.
+//! Parses records (see "Records" in disk-format.md). The `state` module applies them.
 //!
-//! Chosen: flags, counts and lengths that the document does not know are damage, never passed over.
+//! Interpretation: flags, counts and lengths that the format does not define are damage, and are never
+//! skipped.
 
 use super::raw::{Cursor, crc32};
 
@@ -17,7 +18,7 @@ const WITHIN_MOVED: &[u8] = &[MESSAGE, KEYED, PREPARE];
 
 #[derive(Debug, Clone)]
 pub(super) struct Record<'a> {
-    /// Where it lies in its segment.
+    /// The record's offset in its segment.
     pub(super) offset: u32,
     pub(super) unit: u64,
     pub(super) content: Content<'a>,
@@ -26,7 +27,7 @@ pub(super) struct Record<'a> {
 #[derive(Debug, Clone)]
 pub(super) enum Content<'a> {
     Message(MessageRecord<'a>),
-    /// No value removes the key.
+    /// Sets a key, or removes it if `value` is `None`.
     Keyed {
         key: &'a [u8],
         value: Option<&'a [u8]>,
@@ -52,12 +53,12 @@ pub(super) struct MessageRecord<'a> {
     pub(super) expiry_ms: u64,
     pub(super) tags: [u64; 2],
     pub(super) envelope: &'a [u8],
-    /// What of the body lies in the record.
+    /// The part of the body that is stored in the record.
     pub(super) body: &'a [u8],
     pub(super) in_file: Option<InFile>,
 }
 
-/// The end of a body.
+/// A reference to the body file that holds the tail of a body.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct InFile {
     pub(super) number: u64,
@@ -71,7 +72,7 @@ pub(super) struct Promise<'a> {
     pub(super) note: &'a [u8],
 }
 
-/// What is wrong with a record, and where.
+/// The description and offset of an invalid record.
 #[derive(Debug)]
 pub(super) struct Fault {
     pub(super) offset: u32,
@@ -79,7 +80,7 @@ pub(super) struct Fault {
 }
 
 impl<'a> Record<'a> {
-    /// Those within, which have the numbers behind its own.
+    /// Returns the nested records, whose numbers follow this record's own.
     pub(super) fn nested(&self) -> &[Record<'a>] {
         match &self.content {
             Content::Commit { changes, .. } => changes,
@@ -88,19 +89,19 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// The record and those within, in the order of their numbers.
+    /// Returns the record followed by its nested records, in record number order.
     pub(super) fn flattened(self) -> impl Iterator<Item = Record<'a>> {
         let nested = self.nested().to_vec();
         std::iter::once(self).chain(nested)
     }
 }
 
-/// The records of a payload that lies at this offset.
+/// Parses all records of a payload that begins at `offset` in its segment.
 pub(super) fn all(payload: &[u8], offset: u32) -> Result<Vec<Record<'_>>, Fault> {
     sequence(&mut Cursor::over(payload), offset, None, ANY)
 }
 
-/// Just one record.
+/// Parses exactly one record, which must fill `bytes`.
 pub(super) fn one(bytes: &[u8], offset: u32) -> Result<Record<'_>, Fault> {
     let mut cursor = Cursor::over(bytes);
     let record = next(&mut cursor, offset, ANY)?;
@@ -110,7 +111,7 @@ pub(super) fn one(bytes: &[u8], offset: u32) -> Result<Record<'_>, Fault> {
     }
 }
 
-/// So many records, or all there are, one after the other to the end.
+/// Parses records up to the end of the cursor. If `count` is given, their number must match it.
 fn sequence<'a>(
     cursor: &mut Cursor<'a>,
     offset: u32,
@@ -144,7 +145,7 @@ fn next<'a>(cursor: &mut Cursor<'a>, offset: u32, allowed: &[u8]) -> Result<Reco
     if checksum != Some(crc32(head.rest)) {
         return fault(offset, "the checksum of a record is wrong");
     }
-    // The kind first: those that hold others must not hold themselves.
+    // Check the kind before parsing, so that records cannot nest recursively.
     let kind = head.byte().unwrap_or_default();
     if !allowed.contains(&kind) {
         return fault(offset, "a record of a kind that does not belong here");
@@ -155,7 +156,7 @@ fn next<'a>(cursor: &mut Cursor<'a>, offset: u32, allowed: &[u8]) -> Result<Reco
     }
 }
 
-/// From the flags on. None if something is too long.
+/// Parses a record from its flags onwards. Returns `None` if its parts do not fit its length.
 fn parse<'a>(kind: u8, mut cursor: Cursor<'a>, offset: u32) -> Option<Result<Record<'a>, Fault>> {
     let (flags, priority, _zero) = (cursor.byte()?, cursor.byte()?, cursor.byte()?);
     let (count, unit) = (cursor.u32()?, cursor.u64()?);

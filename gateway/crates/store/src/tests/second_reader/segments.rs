@@ -1,4 +1,5 @@
-//! Segments, groups and footers: disk-format.md 2 and 4. What lies in the groups is the business of `records`.
+//! Parses segments, groups and footers (see "Segments and groups" and "Footer" in disk-format.md). The
+//! `records` module parses the payloads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -22,7 +23,7 @@ pub(super) struct Header {
     pub(super) spot: Spot,
     kind: u32,
     bits: u64,
-    /// The checksum of the group before.
+    /// The checksum of the previous group.
     pub(super) before: u32,
     payload_checksum: u32,
     length: u32,
@@ -30,7 +31,7 @@ pub(super) struct Header {
     pub(super) records: u32,
     pub(super) claim: Spot,
     goes_on_from: Spot,
-    /// Its own, by which the next group names it.
+    /// This header's checksum, by which the next group refers to it.
     pub(super) checksum: u32,
 }
 
@@ -47,7 +48,7 @@ impl Header {
         self.kind <= 2
     }
 
-    /// At this place, with a checksum that is right.
+    /// Parses the header at `spot`, if its checksum is correct and it names that location.
     fn read(file: &[u8], spot: Spot) -> Option<Self> {
         let bytes = file.get(usize::try_from(spot.offset).ok()?..)?;
         let covered = bytes.get(..76)?;
@@ -77,26 +78,26 @@ impl Header {
     }
 }
 
-/// A group that verifies.
+/// A group whose header and payload are verified.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Group<'a> {
     pub(super) header: Header,
     pub(super) payload: &'a [u8],
-    /// Where the next one begins.
+    /// The offset at which the next group begins.
     pub(super) next: Spot,
 }
 
 #[derive(Debug)]
 pub(super) struct Segments {
     files: BTreeMap<u32, Vec<u8>>,
-    /// Number and random bits of each start that is known.
+    /// The number and random bits of each known start.
     starts: BTreeSet<(u32, u64)>,
 }
 
 impl Segments {
     pub(super) fn new(files: BTreeMap<u32, Vec<u8>>, start: (u32, u64)) -> Self {
         let mut starts = BTreeSet::from([start]);
-        // Chosen: an old header, which names another segment, makes no start known.
+        // Interpretation: a stale header, which names another segment, does not identify a start.
         let first =
             |(segment, file): (&u32, &Vec<u8>)| Header::read(file, Spot { segment: *segment, offset: 0 });
         starts.extend(files.iter().filter_map(first).map(|header| (header.start, header.bits)));
@@ -107,7 +108,7 @@ impl Segments {
         self.files.get(&number).map(Vec::as_slice)
     }
 
-    /// The random bits in the header at the beginning of a segment.
+    /// Returns the random bits in a segment's first header.
     pub(super) fn first_bits(&self, number: u32) -> Option<u64> {
         Header::read(self.file(number)?, Spot { segment: number, offset: 0 }).map(|header| header.bits)
     }
@@ -123,14 +124,14 @@ impl Segments {
         cursor.take_u32(spot.offset)?;
         cursor.take_u32(HEADER_BYTES)?;
         let payload = cursor.take_u32(header.length).filter(|it| crc32(it) == header.payload_checksum)?;
-        // A segment whose offsets do not fit has no such group.
+        // A group whose end offset overflows is invalid.
         let end = spot.offset.checked_add(HEADER_BYTES)?.checked_add(header.length)?;
         let next = Spot { segment: spot.segment, offset: end.checked_next_multiple_of(BLOCK)? };
         Some(Group { header, payload, next })
     }
 
-    /// The highest segment above `above`, and not above `highest`, that begins with a start group that verifies:
-    /// where that lies, and where it goes on from.
+    /// Finds the highest segment above `above`, and at most `highest`, that begins with a verified start
+    /// group. Returns the group's offset and the offset from which it continues.
     pub(super) fn highest_start_group(&self, above: u32, highest: u32) -> Option<(Spot, Spot)> {
         self.between(above, highest).rev().find_map(|spot| {
             let header = self.verifies(spot)?.header;
@@ -138,21 +139,21 @@ impl Segments {
         })
     }
 
-    /// Where the journal goes on in a segment above `above`, and not above `highest`, behind the group with this
-    /// checksum. The group there may still not verify.
+    /// Finds the segment above `above`, and at most `highest`, in which the journal continues after the group
+    /// with the checksum `before`. The payload of its first group is not verified.
     pub(super) fn rolled_over(&self, above: u32, highest: u32, before: u32) -> Option<Spot> {
         let follows = |header: Header| !header.is_start_group() && header.before == before;
         self.between(above, highest).find(|spot| self.counts(*spot).is_some_and(follows))
     }
 
-    /// The beginnings of those segments.
+    /// Returns the first offset of each segment above `above` and at most `highest`.
     fn between(&self, above: u32, highest: u32) -> impl DoubleEndedIterator<Item = Spot> {
-        // An empty range must not be given the wrong way round.
+        // `BTreeMap::range` panics if the bounds are reversed.
         let range = (Bound::Excluded(above), Bound::Included(highest.max(above)));
         self.files.range(range).map(|(segment, _)| Spot { segment: *segment, offset: 0 })
     }
 
-    /// Every header that counts at a block boundary from this spot on.
+    /// Returns every valid header at a block boundary at or after `end`.
     pub(super) fn counting_from(&self, end: Spot) -> impl Iterator<Item = Header> {
         self.files.range(end.segment..).flat_map(move |(segment, file)| {
             let segment = *segment;
@@ -163,7 +164,7 @@ impl Segments {
         })
     }
 
-    /// The footer of this segment, if it counts.
+    /// Returns the segment's footer if it is valid.
     pub(super) fn footer(&self, number: u32) -> Option<Footer<'_>> {
         let file = self.file(number)?;
         let (before, trailer) = file.split_at_checked(file.len().checked_sub(TRAILER)?)?;
@@ -178,7 +179,7 @@ impl Segments {
         if !reaches || crc32(lines) != checksum || crc32(trailer.get(..36)?) != own {
             return None;
         }
-        // Chosen: a footer whose lines are not as many as it says does not count.
+        // Interpretation: a footer is invalid if its number of lines differs from the trailer's count.
         let mut cursor = Cursor::over(lines);
         let mut lines = Vec::new();
         while !cursor.rest.is_empty() {
@@ -191,7 +192,7 @@ impl Segments {
     }
 }
 
-/// A footer that counts.
+/// A valid footer.
 #[derive(Debug)]
 pub(super) struct Footer<'a> {
     begin: u32,
@@ -206,7 +207,7 @@ pub(super) struct Line<'a> {
 }
 
 impl Footer<'_> {
-    /// The record of a line, which must be what the line says, and lie before the lines.
+    /// Parses the record that a line describes. The record must match the line, and end before the footer.
     pub(super) fn record<'b>(&self, file: &'b [u8], line: &Line<'_>) -> Result<Record<'b>, String> {
         let end = line.offset.checked_add(line.length).filter(|end| *end <= self.begin);
         let place = end.and_then(|end| Some(usize::try_from(line.offset).ok()?..usize::try_from(end).ok()?));

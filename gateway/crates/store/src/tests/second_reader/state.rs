@@ -1,4 +1,4 @@
-//! What the records mean: the second half of disk-format.md 3, and step 1 of 6 for the single record.
+//! Applies records to the store's state (see "Records" and step 1 of "Reading a store" in disk-format.md).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,28 +7,28 @@ use super::records::{Content, MessageRecord, Promise, Record};
 
 #[derive(Debug, Default)]
 pub(super) struct State<'a> {
-    /// The real ones, by id.
+    /// The committed messages, by id.
     pub(super) messages: BTreeMap<u64, MessageRecord<'a>>,
     pub(super) keyed: BTreeMap<&'a [u8], &'a [u8]>,
-    /// Those undecided, by id.
+    /// The undecided units, by id.
     pub(super) units: BTreeMap<u64, Unit<'a>>,
-    /// Ids of all messages read: an id is given once.
+    /// The ids of all messages read so far, to detect duplicates.
     read: BTreeSet<u64>,
-    /// Keys of all real changes that the checkpoint's lists let live.
+    /// The keys of the committed changes that the checkpoint lists as live.
     listed: BTreeSet<&'a [u8]>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Unit<'a> {
     pub(super) messages: Vec<MessageRecord<'a>>,
-    /// In the order in which they were written.
+    /// The key changes, in the order in which they were written.
     pub(super) changes: Vec<(&'a [u8], Option<&'a [u8]>)>,
-    /// There once it is prepared.
+    /// The prepare record, once the unit is prepared.
     pub(super) promise: Option<Promise<'a>>,
 }
 
 impl<'a> State<'a> {
-    /// A record that lives by the checkpoint's lists.
+    /// Adds a record that the checkpoint lists as live.
     pub(super) fn take_listed(
         &mut self,
         record: Record<'a>,
@@ -40,7 +40,8 @@ impl<'a> State<'a> {
         match record.content {
             Content::Message(message) => self.message(message, unit),
             Content::Keyed { key, value } => {
-                // Chosen: of a key at most one real record lives; with two, nothing says which was made last.
+                // Interpretation: a key has at most one live committed record, because two could not be
+                // ordered.
                 if !undecided && !self.listed.insert(key) {
                     return Err("the checkpoint lets two values of one key live");
                 }
@@ -57,14 +58,15 @@ impl<'a> State<'a> {
             Content::Prepare(_) => {
                 Err("a prepare record lives whose unit the checkpoint does not name as prepared")
             }
-            // Chosen: the bit of these is always set.
+            // Interpretation: the dead bit of these kinds is always set.
             Content::Commit { .. } | Content::BackOut | Content::Moved { .. } => {
                 Err("the checkpoint lets a record live of a kind that cannot")
             }
         }
     }
 
-    /// Chosen: a prepared unit whose prepare record is not there has lost what it promised.
+    /// Checks that each prepared unit has a live prepare record. Interpretation: a missing one is damage,
+    /// because the unit's pending deletions are lost.
     pub(super) fn check_prepared(&self, checkpoint: &Checkpoint) -> Result<(), &'static str> {
         let is_there = |id| self.units.get(id).is_some_and(|unit| unit.promise.is_some());
         if checkpoint.prepared.iter().all(is_there) {
@@ -74,7 +76,7 @@ impl<'a> State<'a> {
         }
     }
 
-    /// The next record of the journal.
+    /// Applies the next journal record.
     pub(super) fn apply(&mut self, record: Record<'a>) -> Result<(), &'static str> {
         let unit = record.unit;
         match record.content {
@@ -106,7 +108,7 @@ impl<'a> State<'a> {
     }
 
     fn message(&mut self, message: MessageRecord<'a>, unit: u64) -> Result<(), &'static str> {
-        // Chosen: nothing says what a second one of the same id would mean.
+        // Interpretation: a duplicate id is damage, because the format gives it no meaning.
         if !self.read.insert(message.id) {
             return Err("a message of this id was there before");
         }

@@ -1,5 +1,5 @@
-//! Stores made by hand, and what the second reader finds in them. Whether it agrees with the first reader is the
-//! business of the crash tests.
+//! Tests the second reader on hand-built stores. The crash tests check that it agrees with the journal's own
+//! reader.
 
 mod writer;
 
@@ -23,7 +23,8 @@ fn expected(id: u64, body: &[u8]) -> (u64, Message) {
     (id, message)
 }
 
-/// What is held but for prepared units, in short: messages as `id=body`, keys as `key=value`.
+/// Asserts the store's contents, excluding prepared units. Messages are written as `id=body`, and keys as
+/// `key=value`.
 #[track_caller]
 fn check(store: &Directory, wanted: &str) {
     assert_eq!(short(&read(store).unwrap()), wanted);
@@ -46,7 +47,7 @@ fn check_damaged(store: &Directory, wanted_path: &str, wanted_offset: usize) {
     }
 }
 
-/// The first start of a new store.
+/// Returns a writer for the first start of a new store.
 fn first() -> Journal {
     Journal::new(1, 1, (0, 0), 0, &[])
 }
@@ -106,7 +107,7 @@ fn one_group_with_everything() {
         set("b", "2", 0),
         set("a", "3", 0),
         remove("b", 0),
-        // Committed, with a kill of one before and of one of its own, and of one that is not there.
+        // Committed. It deletes an earlier message, one of its own, and one that does not exist.
         message(3, 7, b"three"),
         message(4, 7, b"four"),
         set("c", "unit", 7),
@@ -122,7 +123,7 @@ fn one_group_with_everything() {
         remove("c", 9),
         set("e", "2", 9),
         prepare(9, &[1, 2], b"note"),
-        // Prepared and decided.
+        // Prepared, then backed out or committed.
         message(7, 10, b"seven"),
         prepare(10, &[1], b""),
         back_out(10),
@@ -166,9 +167,9 @@ fn a_unit_over_groups_segments_and_a_checkpoint() {
     checkpoint.segments = vec![(1, journal.at().1, records, vec![])];
     checkpoint.open = vec![7, 8];
     journal.group(&[message(3, 7, b"three"), set("a", "journal", 7)]);
-    // Not decided: gone.
+    // Units that are never decided are discarded.
     check(&journal.store(Some(&checkpoint)), "");
-    // Made before the checkpoint: real.
+    // A unit that the checkpoint does not list as open was committed before it.
     let mut decided = checkpoint.clone();
     decided.open = vec![7];
     check(&journal.store(Some(&decided)), "2=two");
@@ -190,14 +191,14 @@ fn rolled_segment_with_footer() {
     let store = journal.store(None);
     check(&store, "1=one 3=three a=2 b=1");
 
-    // Listed: the commits and what they killed are dead, and so is the first value of `a`.
+    // The checkpoint marks the commits, the deleted message and the first value of `a` as dead.
     let mut checkpoint = journal.checkpoint();
     checkpoint.segments = vec![(1, end + 4096, records, vec![1, 2, 3]), (3, journal.at().1, 2, vec![1])];
     journal.group(&[set("b", "2", 0)]);
     let store = journal.store(Some(&checkpoint));
     check(&store, "1=one 3=three a=2 b=2");
 
-    // Without the footer it is read group by group; with it, the header of the group is not looked at.
+    // Without a footer the segment is read group by group. With a footer the group headers are not checked.
     let mut without = store.clone();
     without.segment(1).truncate(end as usize + BLOCK);
     check(&without, "1=one 3=three a=2 b=2");
@@ -206,14 +207,14 @@ fn rolled_segment_with_footer() {
     let mut with = store.clone();
     with.segment(1)[BLOCK] ^= 1;
     check(&with, "1=one 3=three a=2 b=2");
-    // A record that lives is; one that is dead is not.
+    // A live record is verified, but a dead record is not.
     with.segment(1)[BLOCK + 80 + 50] ^= 1;
     check_damaged(&with, &path(1), BLOCK + 80);
     let mut dead = store.clone();
     let length = message(1, 0, b"one").len();
     dead.segment(1)[BLOCK + 80 + length + 20] ^= 1;
     check(&dead, "1=one 3=three a=2 b=2");
-    // A footer that names another segment does not count.
+    // A footer that names another segment is ignored.
     let mut other = store.clone();
     let file = other.segment(1);
     let trailer = file.len() - 40;
@@ -221,7 +222,7 @@ fn rolled_segment_with_footer() {
     let sum = raw::crc32(&file[trailer..trailer + 36]);
     file[trailer + 36..].copy_from_slice(&sum.to_le_bytes());
     check(&other, "1=one 3=three a=2 b=2");
-    // A listed segment is missed; a leftover is not looked at.
+    // A missing listed segment is damage. A leftover segment is ignored.
     let mut missing = store.clone();
     missing.0.remove(&path(1));
     check_damaged(&missing, &path(1), 0);
@@ -244,7 +245,8 @@ fn what_a_list_must_not_say() {
     check(&listed(&[0, 2], &[3], 5), "a=2");
     assert_eq!(read(&listed(&[0, 2], &[3], 5)).unwrap().prepared.len(), 1);
     check(&listed(&[0, 2, 4], &[], 5), "1=x a=2");
-    // Two values of a key, a commit that lives, a prepare record too much, one too few, a wrong number.
+    // The cases: two live values of a key, a live commit, an extra prepare record, a missing one, and a wrong
+    // record count.
     check_damaged(&listed(&[2], &[3], 5), &path(1), BLOCK + 80 + set("a", "1", 0).len());
     check_damaged(&listed(&[0], &[3], 5), &path(1), BLOCK + 80 + 2 * set("a", "1", 0).len());
     check_damaged(&listed(&[0, 2], &[], 5), &path(1), 2 * BLOCK + 80);
@@ -259,7 +261,7 @@ fn start_group_with_copies() {
     old.mark();
     let goes_on = old.at();
     let before = old.before;
-    // Not claimed: copied. What was open is not.
+    // The start group copies these unclaimed records, except those of the open unit.
     old.group(&[message(3, 0, b"three"), message(4, 5, b"four"), set("a", "1", 0)]);
     old.group(&[message(5, 0, b"void")]);
     old.roll(2);
@@ -273,28 +275,28 @@ fn start_group_with_copies() {
     let store = new.store(None);
     check(&store, "3=three 7=seven a=1");
 
-    // One more, that goes on from behind the first group of the second.
+    // A third start, which continues from the end of the second start's first group.
     let last =
         Journal::new(3, 9, (4, 4096), new.files[&4][76..80].try_into().map(u32::from_le_bytes).unwrap(), &[]);
     let mut third = store.clone();
     third.0.insert(path(9), last.files[&9].clone());
     check(&third, "1=one 3=three a=1");
-    // A start group that does not verify never was.
+    // A start group that fails verification is ignored.
     third.segment(9).truncate(50);
     check(&third, "3=three 7=seven a=1");
 
-    // It claims what it goes on from.
+    // A start group claims the data from which it continues.
     let mut broken = store.clone();
     broken.segment(1)[BLOCK + 90] ^= 1;
     check_damaged(&broken, &path(1), BLOCK);
     let mut cut = store.clone();
     cut.segment(1).truncate(2 * BLOCK);
     check_damaged(&cut, &path(1), 2 * BLOCK);
-    // It must follow the group that is there.
+    // A start group must name the checksum of the group that precedes it.
     let mut wrong = store.clone();
     wrong.0.insert(path(4), Journal::new(2, 4, goes_on, before ^ 1, &copies).files[&4].clone());
     check_damaged(&wrong, &path(4), 0);
-    // It must not go on from before the checkpoint, nor from itself.
+    // A start group must not continue from before the checkpoint, or from itself.
     let mut early = new.store(Some(&old.checkpoint()));
     check_damaged(&early, &path(4), 0);
     early.0.insert("checkpoint".to_owned(), writer::new_checkpoint());
@@ -337,7 +339,7 @@ fn torn_tail() {
         let wanted = if written { &store } else { &whole };
         assert_eq!(read(&torn), read(wanted), "cut at {cut}");
     }
-    // A part of it is missing, and something valid may lie behind: a group of the same start that claims no more.
+    // Part of the group is missing. A valid group follows, but does not claim the damaged one.
     let mut hole = store.clone();
     hole.segment(1)[3 * BLOCK..].fill(0);
     let claim = journal.claim;
@@ -346,7 +348,7 @@ fn torn_tail() {
     let file = journal.files[&1].clone();
     hole.segment(1).extend(&file[4 * BLOCK..]);
     check(&hole, "1=one");
-    // Space that is reserved and not written.
+    // Preallocated space that was never written.
     let mut reserved = store;
     reserved.segment(1).resize(20 * BLOCK + 17, 0);
     assert_eq!(read(&reserved).unwrap().messages.len(), 2);
@@ -362,7 +364,7 @@ fn a_claim_makes_damage() {
     store.segment(1)[BLOCK + 100] ^= 1;
     check_damaged(&store, &path(1), BLOCK);
 
-    // Also from another segment, and also when the last group of the one before is cut away.
+    // A claim from a later segment also counts, even if the earlier segment is truncated.
     journal.roll(2);
     journal.group(&[message(2, 0, b"two")]);
     let store = journal.store(None);
@@ -371,7 +373,7 @@ fn a_claim_makes_damage() {
         let mut cut_off = store.clone();
         cut_off.segment(1).truncate(cut);
         if cut < 80 {
-            // The header of the start is gone, but that of the second segment names it, too.
+            // The start's first header is missing, but the second segment's header also identifies the start.
             check_damaged(&cut_off, &path(0), 0);
         } else if cut < BLOCK + 80 + message(1, 0, b"one").len() {
             check_damaged(&cut_off, &path(1), BLOCK);
@@ -379,7 +381,7 @@ fn a_claim_makes_damage() {
     }
 }
 
-/// All of what a store consists of.
+/// Builds a small store with two starts, sealed segments, a checkpoint, a prepared unit and a body file.
 fn small_store() -> Directory {
     let mut old = first();
     old.group(&[message(1, 0, b"one"), set("a", "1", 0), message(2, 5, b"two"), set("b", "1", 5)]);
@@ -402,7 +404,7 @@ fn small_store() -> Directory {
     store
 }
 
-/// A byte of padding is like any other: of a long row of zeros one in sixty-four is enough.
+/// Selects the bytes to corrupt: all those near non-zero data, and one in 16 in long runs of zeros.
 fn worth_a_flip(bytes: &[u8], at: usize) -> bool {
     at.is_multiple_of(16)
         || bytes[at.saturating_sub(8)..bytes.len().min(at + 8)].iter().any(|byte| *byte != 0)
@@ -430,7 +432,7 @@ fn one_flipped_bit() {
         }
     }
     assert!(refused > 5000, "{refused}");
-    // Here every group is claimed, and each start known from more than one place: nothing is told as less.
+    // Every group is claimed and each start is identified more than once, so no flip may lose data silently.
     assert_eq!(less, []);
 }
 
@@ -439,7 +441,7 @@ fn one_file_cut_or_gone() {
     let store = small_store();
     let whole = read(&store).unwrap();
     for (path, bytes) in store.0.iter().filter(|(path, _)| *path != "lock") {
-        // The newest segment may be cut or gone: nothing else claims what it held.
+        // Truncating or removing the newest segment is undetectable, because nothing else claims its content.
         let may_be_less = *path == writer::path(5);
         let check_cut = |cut: Option<usize>| {
             let mut changed = store.clone();
@@ -467,7 +469,7 @@ fn the_last_group_while_nothing_claims_it() {
     let mut store = journal.store(None);
     store.segment(1)[2 * BLOCK + 100] ^= 1;
     check(&store, "1=one");
-    // Nor what claims it, if that goes, too.
+    // The loss is also undetectable if the later groups that claim it are lost too.
     journal.roll(2);
     journal.group(&[message(3, 0, b"three")]);
     let mut store = journal.store(None);
@@ -478,8 +480,9 @@ fn the_last_group_while_nothing_claims_it() {
     check(&store, "1=one");
 }
 
-/// As the document stands, this is read as a shorter journal, whatever marks claim: a start that no checkpoint and no
-/// second segment names is known from one header alone. So nothing may count on a start before its first checkpoint.
+/// A start that no checkpoint or second segment names is known from only one header. If that header is
+/// damaged, the format reads as a shorter journal, regardless of any marks. A writer must therefore
+/// acknowledge nothing before the start's first checkpoint.
 #[test]
 fn the_only_header_that_names_a_start() {
     let mut journal = first();
@@ -489,7 +492,7 @@ fn the_only_header_that_names_a_start() {
     check(&store, "1=one");
     store.segment(1)[75] ^= 1;
     check(&store, "");
-    // With a checkpoint of that start it is damage.
+    // If a checkpoint names the start, the damage is detected.
     let checkpoint = Checkpoint { position: (0, 0), before: 0, ..journal.checkpoint() };
     store.0.insert("checkpoint".to_owned(), checkpoint.file());
     check_damaged(&store, &path(0), 0);
@@ -497,7 +500,7 @@ fn the_only_header_that_names_a_start() {
 
 #[test]
 fn recycled_file_with_old_groups_behind() {
-    // Segment 1 is written again as segment 3: its old groups and its old footer still lie behind.
+    // Segment 1 is recycled as segment 3. Its old groups and footer remain after the new data.
     let mut journal = first();
     journal.group(&[message(1, 0, b"one")]);
     journal.group(&[message(2, 0, b"two")]);
@@ -519,12 +522,12 @@ fn recycled_file_with_old_groups_behind() {
     let mut store = journal.store(Some(&checkpoint));
     store.0.insert(path(3), old);
     check(&store, "3=three a=1");
-    // The same when it is listed: the old footer is that of another segment.
+    // The result is the same when the segment is listed, because the old footer names another segment.
     let mut checkpoint = journal.checkpoint();
     checkpoint.segments = vec![(3, journal.at().1, 1, vec![])];
     store.0.insert("checkpoint".to_owned(), checkpoint.file());
     check(&store, "3=three");
-    // Others that are not read.
+    // Files that are not segments are ignored.
     store.0.insert("journal/spare-1".to_owned(), b"anything".to_vec());
     store.0.insert("journal/reserve".to_owned(), b"anything".to_vec());
     store.0.insert("journal/4.seg".to_owned(), b"anything".to_vec());
@@ -542,11 +545,11 @@ fn moved_records() {
     journal.group(&[message(2, 0, b"two"), moved(&copies)]);
     let end = journal.at().1;
     journal.group(&[commit(0, &[1], &[])]);
-    // Behind the checkpoint they change nothing.
+    // After the checkpoint, moved records have no effect.
     let store = journal.store(None);
     check(&store, "2=two a=1");
     assert_eq!(read(&store).unwrap().prepared[&6].changes.len(), 1);
-    // Before it the copies are in the list, and the segment of the originals is not.
+    // Before the checkpoint, the copies are listed and the segment of the originals is not.
     let mut checkpoint = Checkpoint { position: (2, end), before: 0, ..journal.checkpoint() };
     checkpoint.before = u32::from_le_bytes(journal.files[&2][76..80].try_into().unwrap());
     checkpoint.segments = vec![(2, end, 6, vec![1])];
@@ -555,13 +558,13 @@ fn moved_records() {
     store.0.remove(&path(1));
     check(&store, "2=two a=1");
     assert_eq!(read(&store).unwrap().prepared[&6].changes.len(), 1);
-    // With a footer just the same.
+    // The result is the same with a footer.
     let mut sealed = journal.clone();
     sealed.roll(3);
     let mut store = sealed.store(Some(&checkpoint));
     store.0.remove(&path(1));
     check(&store, "2=two a=1");
-    // What died at its old place is dead in the copy.
+    // A record that was dead at its old location is dead in the copy too.
     checkpoint.segments = vec![(2, end, 6, vec![1, 3])];
     check(&journal.store(Some(&checkpoint)), "2=two");
 }
@@ -624,7 +627,7 @@ fn checkpoint_copies() {
 
 #[test]
 fn records_that_are_nonsense_do_not_panic() {
-    // A group that verifies, with a record whose own checksum is right, cut and bent in every way.
+    // Corrupt and truncate each sample at every offset, both with and without a corrected checksum.
     let samples = [
         message(1, 0, b"body"),
         message_in_file(1, 0, b"", 1, b""),

@@ -1,4 +1,4 @@
-//! Backup and restore: all there, or clearly refused.
+//! Tests that backup and restore either preserve everything or fail with a clear error.
 
 use super::super::manifest::{self, Manifest};
 use super::super::restore::write;
@@ -29,7 +29,7 @@ fn of_a_stopped_store_everything_comes_back() {
         assert_eq!(restored(&rig, &to, "again").unwrap(), expected);
         let (_journal, _, recovered) = open(&rig.path("again")).unwrap();
         assert!(recovered.restored, "the first start must take a new identity");
-        // A backup is whole, and says when it was made.
+        // The backup passes a check, and reports its creation time.
         assert_eq!(check(&to).unwrap().findings, []);
         let stat = stat(&to).unwrap();
         assert_eq!((stat.backup_ms, stat.keys), (Some(1_000), expected.keyed.len() as u64));
@@ -44,7 +44,7 @@ fn snapshot(rig: &mut Rig) -> Snapshot {
     waiting.join().unwrap().unwrap()
 }
 
-/// What is in the store now.
+/// Returns the store's current contents. This restarts the store.
 fn now(rig: &mut Rig) -> Holds {
     rig.kill();
     let holds = holds(&rig.data()).unwrap();
@@ -59,7 +59,7 @@ fn of_a_running_store_its_point_comes_back_whatever_follows() {
     rig.put_long();
     let expected = now(&mut rig);
     let snapshot = snapshot(&mut rig);
-    // What follows empties the segments that are being copied, and ends the body.
+    // Delete every message in the snapshot, including the one with a body file, before the copy runs.
     let dead: Vec<Stored> = rig.live.drain(..).collect();
     rig.turn(|batch| {
         let mut commit = Commit::default();
@@ -92,7 +92,7 @@ fn an_incremental_one_copies_what_is_new() {
     assert!(second.removed >= 2, "the old checkpoint, and the segment that was not full: {second:?}");
     let expected = now(&mut rig);
     assert_eq!(restored(&rig, &to, "again").unwrap(), expected);
-    // Nothing of the first one stays that the second does not name.
+    // Only files in the new manifest remain.
     let list = Manifest::load(&to).unwrap().unwrap();
     let mut named: Vec<_> = list.files.iter().map(|file| to.join(&file.stored)).collect();
     named.push(to.join(manifest::NAME));
@@ -103,7 +103,7 @@ fn an_incremental_one_copies_what_is_new() {
     }
 }
 
-/// The copy of what a simulated disk holds, as a directory.
+/// Writes the files of a simulated disk to a real directory.
 fn dump(files: &SimFiles, to: &Path) {
     use crate::files::Files;
     for directory in ["", "journal", "bodies"] {
@@ -174,7 +174,7 @@ fn the_first_one_that_is_cut_off_is_refused() {
             Ok(found) => assert_eq!(found, expected),
             Err(error) => {
                 assert!(outcome.is_err() && error.to_string().contains("unfinished"), "{error}");
-                // Nor does it pass for a store, or for an earlier backup.
+                // The partial backup must not be accepted as a store, or as an earlier backup.
                 if target.join("journal").read_dir().unwrap().next().is_some() {
                     assert!(open(&target).is_err());
                 }
@@ -214,7 +214,7 @@ fn a_restore_that_is_cut_off_is_no_store() {
             let has_files = target.read_dir().unwrap().any(|entry| entry.unwrap().path().is_file());
             match holds(&target) {
                 Ok(found) if has_files => assert_eq!(found, expected, "{operations}"),
-                // Nothing was begun.
+                // The restore was interrupted before it created any file.
                 Ok(_) => assert!(operations < 10 && outcome.is_err()),
                 Err(error) => {
                     assert!(outcome.is_err() && error.to_string().contains("version"), "{error}");

@@ -1,4 +1,4 @@
-//! `check` finds what was changed, and nothing where nothing was.
+//! Tests that `check` finds damage, and reports nothing for a healthy store.
 
 use super::super::{CheckReport, Severity, check, stat};
 use super::*;
@@ -29,12 +29,13 @@ fn a_healthy_store_has_no_findings() {
         assert_eq!(stat.by_segment.len() as u64, report.segments);
         assert!(stat.by_segment.iter().all(|segment| segment.live <= segment.records));
         let live: u32 = stat.by_segment.iter().map(|segment| segment.live).sum();
-        // Each prepared unit has its record and one change beside its message.
+        // Besides its message, each prepared unit has a prepare record and one key change.
         assert_eq!(u64::from(live), stat.messages + stat.keys + 2 * stat.prepared);
     }
 }
 
-/// Every byte that a start or a reader would miss is found; the others change nothing.
+/// `check` must find every flip that would affect startup or a read. Other flips must leave the contents
+/// unchanged.
 #[test]
 fn a_flipped_byte_is_found_or_changes_nothing() {
     for killed in [false, true] {
@@ -52,13 +53,14 @@ fn a_flipped_byte_is_found_or_changes_nothing() {
         files.extend(["checkpoint", "format"].map(|name| rig.data().join(name)));
         files.extend(rig.data().join("bodies").read_dir().unwrap().map(|entry| entry.unwrap().path()));
         if killed {
-            // Only what lies behind the checkpoint is another case.
+            // A killed store differs from a closed one only after the checkpoint, so test only the newest
+            // segment.
             files.retain(|path| *path == newest);
         }
         let (mut found, mut harmless) = (0, 0);
         for path in &files {
             let original = std::fs::read(path).unwrap();
-            // Something of each field of a header of a group, and here and there.
+            // Flip a byte in each field of a group header, and a sample of the other bytes.
             let fields = [0, 9, 13, 21, 25, 33, 37, 41, 45, 49, 53, 61, 77, 80, 85, 88, 97];
             let places = (0..original.len()).filter(|at| fields.contains(&(at % 32_768)) || at % 4001 == 0);
             for at in places {
@@ -71,7 +73,8 @@ fn a_flipped_byte_is_found_or_changes_nothing() {
                     let place = format!("{} at {at}: {report:?}", path.display());
                     match holds(&rig.data()) {
                         Ok(now) if now == expected => {}
-                        // The last group, which nothing claims yet: store.md#how-it-is-tested.
+                        // Damage to the last group is undetectable while nothing claims it
+                        // (store.md#how-it-is-tested).
                         Ok(mut now) if killed && *path == newest && at as u32 >= last.place.offset - 80 => {
                             now.messages.insert(last.order, expected.messages[&last.order].clone());
                             now.ids.push(last.id);
@@ -92,7 +95,7 @@ fn a_flipped_byte_is_found_or_changes_nothing() {
 fn what_is_damaged_is_named_with_whom_it_affects() {
     let rig = sample(false);
     let data = rig.data();
-    // In a sealed segment: its footer says what stood there.
+    // Damage a sealed segment, whose footer identifies the lost record.
     let victim = rig.victim();
     let first = data.join(super::super::segment::path_of(victim.place.segment));
     flip(&first, victim.place.offset as usize + 100);
@@ -145,7 +148,7 @@ fn what_is_no_store() {
     assert!(matches!(check(&rig.data()), Err(StoreError::Format { found: 3, .. })));
 }
 
-/// Counting such records one by one took minutes, and overflowed.
+/// Counting such records one by one would take minutes, and overflow.
 #[test]
 fn a_valid_header_that_claims_billions_of_records_is_reported() {
     let rig = sample(false);
@@ -158,7 +161,7 @@ fn a_valid_header_that_claims_billions_of_records_is_reported() {
     group[48..52].copy_from_slice(&u32::MAX.to_le_bytes());
     let checksum = crc32fast::hash(&group[..76]);
     group[76..80].copy_from_slice(&checksum.to_le_bytes());
-    // The payload no longer verifies either, so its records count as lost.
+    // Corrupt the payload too, so that its records count as lost.
     group[90] ^= 1;
     std::fs::write(path, bytes).unwrap();
     assert_ne!(check(&rig.data()).unwrap().findings, []);

@@ -1,4 +1,4 @@
-//! What is seen of a data directory from outside.
+//! Tests of the queries that inspect a data directory without starting the store.
 
 use super::*;
 use crate::tools::{backup, is_data_directory, is_in_use, value_of};

@@ -1,4 +1,4 @@
-//! `salvage` saves just the rest, and says what is missing.
+//! Tests that `salvage` saves exactly the readable data and reports the rest.
 
 use super::super::segment::path_of;
 use super::super::{SalvageReport, backup, check, restore, salvage};
@@ -13,7 +13,7 @@ fn sample() -> Rig {
     rig
 }
 
-/// Salvages, and gives the report with what the new store holds.
+/// Runs a salvage, and returns its report and the contents of the new store.
 fn saved(rig: &Rig) -> (SalvageReport, Holds) {
     let to = rig.path("saved");
     let report = salvage(&rig.data(), &to).unwrap();
@@ -27,7 +27,7 @@ fn saved(rig: &Rig) -> (SalvageReport, Holds) {
     (report, holds)
 }
 
-/// The same but for the ids.
+/// Returns `true` if the contents are equal except for message ids.
 fn same(a: &Holds, b: &Holds) -> bool {
     (&a.keyed, &a.messages, &a.prepared) == (&b.keyed, &b.messages, &b.prepared)
 }
@@ -96,7 +96,7 @@ fn of_a_destroyed_middle_the_rest_is_saved_and_the_lost_are_named() {
         assert!(lost.len() > 1);
         assert!(found.messages.iter().all(|(order, content)| expected.messages.get(order) == Some(content)));
         assert_eq!(found.prepared, expected.prepared);
-        // Where the footer says where the records are, just those that were touched are lost.
+        // With a footer to locate the records, only those that overlap the damage are lost.
         let touched = |s: &Stored| {
             let begin = s.place.offset as usize;
             let length = u32::from_le_bytes(rig_record(&original, begin)) as usize;
@@ -114,7 +114,7 @@ fn of_a_destroyed_middle_the_rest_is_saved_and_the_lost_are_named() {
     }
 }
 
-/// The length of the record that begins there.
+/// Returns the length field of the record at offset `at`.
 fn rig_record(segment: &[u8], at: usize) -> [u8; 4] {
     segment[at..at + 4].try_into().unwrap()
 }
@@ -122,7 +122,7 @@ fn rig_record(segment: &[u8], at: usize) -> [u8; 4] {
 #[test]
 fn what_may_have_ended_is_saved_as_doubtful() {
     let mut rig = sample();
-    // Behind the checkpoint: a message is put, then ended; the end is destroyed.
+    // After the checkpoint, put and delete a message. The deletion record is then corrupted.
     rig.put(2);
     let [kept, ended] = [rig.live[rig.live.len() - 2], rig.live[rig.live.len() - 1]];
     let key = rig.turn(|batch| {
@@ -151,7 +151,7 @@ fn what_may_have_ended_is_saved_as_doubtful() {
     assert!(doubtful.contains(&ended.id.as_u64()) && doubtful.contains(&kept.id.as_u64()));
     let last = rig.live.last().unwrap();
     assert!(!doubtful.contains(&last.id.as_u64()), "it was put behind what is lost");
-    // Nobody knows whether the units that were open were committed in between.
+    // The open units may have been committed in the damaged range.
     let undecided = report.doubtful.iter().filter(|doubt| doubt.why.contains("never committed")).count();
     let mut rest = found.messages;
     rest.remove(&ended.order);
@@ -164,7 +164,7 @@ fn what_may_have_ended_is_saved_as_doubtful() {
 fn a_body_that_looks_like_a_record_is_none() {
     let mut rig = Rig::new();
     rig.put(3);
-    // A message whose body is the image of a record, with a key that nobody set.
+    // A message whose body contains encoded records for a key that was never set.
     let mut image = Vec::new();
     crate::format::record::write_keyed(&mut image, None, &set("forged", "value"));
     let body = Bytes::from(image.repeat(20));
@@ -177,14 +177,14 @@ fn a_body_that_looks_like_a_record_is_none() {
     rig.checkpoint();
     rig.kill();
     let path = rig.data().join(path_of(stored.place.segment));
-    // Its length too, so that its end has to be found.
+    // Corrupt the record's length, so that the reader must search for the next record.
     let offset = stored.place.offset as usize;
     flip(&path, offset);
     flip(&path, offset + 1);
     let (report, found) = saved(&rig);
     assert!(found.keyed.is_empty());
     assert_eq!(report.lost.len(), 1);
-    // The record behind it is found, for it makes the number of records right.
+    // The next record is found, because only it gives the correct record count.
     let orders: Vec<u64> = found.messages.keys().copied().collect();
     assert!(!orders.contains(&stored.order));
     assert_eq!(orders.len(), 7);
@@ -209,7 +209,8 @@ fn what_was_moved_is_where_it_lies_now() {
     whatever_was_dropped(&rig, &expected);
 }
 
-/// Without the list everything is there too, but what was ended in segments that are gone may be back; then it is said.
+/// Salvages without the checkpoint, and checks that nothing is lost. Messages whose deletion was in a removed
+/// segment may reappear, but must be reported as doubtful.
 fn without_a_list(rig: &Rig, expected: &Holds) {
     let _ = std::fs::remove_dir_all(rig.path("saved"));
     let _ = std::fs::remove_file(rig.data().join("checkpoint"));
@@ -217,7 +218,7 @@ fn without_a_list(rig: &Rig, expected: &Holds) {
     let doubtful: Vec<u64> = report.doubtful.iter().map(|doubt| doubt.id.as_u64()).collect();
     for (order, content) in &expected.messages {
         let held = found.messages.get(order);
-        // A unit that was decided since may be saved as one that is still prepared: whoever owns it decides again.
+        // A decided unit may be saved as still prepared. Its owner then has to resolve it again.
         let held = held.or_else(|| found.prepared.iter().find_map(|unit| unit.1.get(order)));
         assert_eq!(held, Some(content), "message {order} is left out");
         assert!(found.messages.contains_key(order) || doubtful.contains(order), "{order} is not told");
@@ -240,7 +241,7 @@ fn without_a_list(rig: &Rig, expected: &Holds) {
     assert!(report.lost.is_empty(), "{:?}", report.lost);
 }
 
-/// The segments of which nothing lives: a running store may have dropped each of them, and no others.
+/// Returns the segments without live records, which are the only ones that a running store may remove.
 fn droppable(rig: &Rig) -> Vec<PathBuf> {
     let source = super::super::source::Source::new(&rig.data()).unwrap();
     let survey = super::super::survey::survey(&source, Default::default()).unwrap();
@@ -250,11 +251,12 @@ fn droppable(rig: &Rig) -> Vec<PathBuf> {
     dead.map(|number| rig.data().join(path_of(*number))).collect()
 }
 
-/// Salvages without the list, whichever of these segments are gone. Gives how many there are.
+/// Salvages without the checkpoint for every subset of the removable segments. Returns the number of segments
+/// that were varied.
 fn whatever_was_dropped(rig: &Rig, expected: &Holds) -> usize {
     let mut files: Vec<(PathBuf, Vec<u8>)> =
         droppable(rig).into_iter().map(|path| (path.clone(), std::fs::read(path).unwrap())).collect();
-    // Each one more makes it twice as long.
+    // Each additional segment doubles the running time.
     files.truncate(5);
     for dropped in 0..1_u32 << files.len() {
         for (number, (path, bytes)) in files.iter().enumerate() {
@@ -276,7 +278,8 @@ fn whatever_was_dropped(rig: &Rig, expected: &Holds) -> usize {
 fn without_a_list_whatever_was_dropped() {
     let mut rig = Rig::new();
     rig.work();
-    // Units that end in other segments than they begin in, one way or the other, and one at a later start.
+    // Create units that commit or back out in a later segment than they begin in, and one that commits after
+    // a restart.
     let begin = |rig: &mut Rig, name: &str, prepared: bool| {
         let n = rig.count;
         rig.count += 1;
@@ -297,7 +300,7 @@ fn without_a_list_whatever_was_dropped() {
             false => batch.back_out(unit, vec![Kill { id: stored.id, place: stored.place }]),
         });
     };
-    // What fills segments and is dead soon.
+    // Fills segments with messages that are deleted immediately.
     let fill = |rig: &mut Rig| {
         for _ in 0..3 {
             rig.put(20);
@@ -348,7 +351,7 @@ fn one_that_is_cut_off_is_no_store() {
     for n in 0..3 {
         store.message(message(n, None)).unwrap();
     }
-    // Everything is there but the last steps.
+    // All data is written, but the final steps of the salvage are omitted.
     store.finish().unwrap();
     assert!(open(&part).unwrap_err().to_string().contains("version"));
     let found = check(&part).unwrap();

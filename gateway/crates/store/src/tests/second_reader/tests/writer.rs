@@ -1,4 +1,4 @@
-//! Makes stores by hand, from disk-format.md as well: just enough for the tests of the second reader.
+//! A minimal store writer for the second reader's tests. It is also written only from disk-format.md.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use super::super::raw::crc32;
 pub(super) const BLOCK: usize = 4096;
 const BITS: u64 = 0x1122_3344_5566_7788;
 
-/// A spot: segment and offset.
+/// A journal offset: a segment number and an offset in that segment.
 pub(super) type At = (u32, u32);
 
 /// A directory in memory.
@@ -36,7 +36,7 @@ pub(super) fn path(number: u32) -> String {
     format!("journal/{number:08}.seg")
 }
 
-// Records.
+// Record encoders.
 
 fn record(kind: u8, flags: u8, priority: u8, count: usize, unit: u64, rest: &[u8]) -> Vec<u8> {
     let mut covered = vec![kind, flags, priority, 0];
@@ -57,7 +57,7 @@ fn u32s(numbers: &[u32]) -> Vec<u8> {
     numbers.iter().flat_map(|number| number.to_le_bytes()).collect()
 }
 
-/// All else about a message follows from its id, as in `tests::expected`.
+/// Encodes a message record. Its other fields are derived from its id, as in `tests::expected`.
 pub(super) fn message(id: u64, unit: u64, body: &[u8]) -> Vec<u8> {
     let mut rest = u64s(&[id, id + 100, id + 200, id + 300, id + 400, id + 500]);
     rest.extend(b"envelope");
@@ -100,7 +100,7 @@ pub(super) fn prepare(unit: u64, kills: &[u64], note: &[u8]) -> Vec<u8> {
     record(5, 0, 0, kills.len(), unit, &rest)
 }
 
-/// Each copy with the segment, the offset and the number that it had.
+/// Encodes a moved record. Each copy comes with its previous segment, offset and record number.
 pub(super) fn moved(copies: &[([u32; 3], Vec<u8>)]) -> Vec<u8> {
     let mut rest = u64s(&[0]);
     rest.extend(copies.iter().flat_map(|(place, _)| [u32s(place), u32s(&[0])].concat()));
@@ -108,7 +108,7 @@ pub(super) fn moved(copies: &[([u32; 3], Vec<u8>)]) -> Vec<u8> {
     record(6, 0, 0, copies.len(), 0, &rest)
 }
 
-/// Offset within, and bytes, of a record and of those within it.
+/// Returns the relative offset and the bytes of a record and of each record nested in it.
 fn flattened(record: &[u8]) -> Vec<(usize, &[u8])> {
     let number = |at: usize| u32::from_le_bytes(record[at..at + 4].try_into().unwrap()) as usize;
     let mut all = vec![(0, record)];
@@ -125,14 +125,14 @@ fn flattened(record: &[u8]) -> Vec<(usize, &[u8])> {
     all
 }
 
-// The journal.
+// The journal writer.
 
-/// One start that writes.
+/// Writes the journal of one start.
 #[derive(Debug, Clone)]
 pub(super) struct Journal {
     pub(super) start: u32,
     pub(super) segment: u32,
-    /// Of the group before.
+    /// The checksum of the previous group.
     pub(super) before: u32,
     pub(super) claim: At,
     number: u32,
@@ -141,7 +141,7 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    /// A start that goes on in this segment: its start group comes first.
+    /// Begins a start in `segment` by writing its start group.
     pub(super) fn new(start: u32, segment: u32, goes_on: At, before: u32, copies: &[Vec<u8>]) -> Self {
         let files = BTreeMap::from([(segment, Vec::new())]);
         let mut journal =
@@ -158,12 +158,12 @@ impl Journal {
         (self.segment, u32::try_from(self.files[&self.segment].len()).unwrap())
     }
 
-    /// The number that the next record has.
+    /// Returns the number of the next record.
     pub(super) fn number(&self) -> u32 {
         self.number
     }
 
-    /// Tells where the group lies. What is before it counts as known to be on disk from the group after it on.
+    /// Appends a group and returns its offset. The next group will claim everything before this one.
     pub(super) fn group(&mut self, records: &[Vec<u8>]) -> At {
         self.raw_group(0, records, (0, 0))
     }
@@ -205,7 +205,7 @@ impl Journal {
         at
     }
 
-    /// Seals the segment and goes on in another one.
+    /// Seals the current segment and continues in `segment`.
     pub(super) fn roll(&mut self, segment: u32) {
         self.mark();
         let (number, end) = self.at();
@@ -222,7 +222,8 @@ impl Journal {
         (self.segment, self.number) = (segment, 0);
     }
 
-    /// Its segments, in a store with a checkpoint of its own, or else with that of a new store.
+    /// Returns a directory with these segments and the given checkpoint, or else the checkpoint of a new
+    /// store.
     pub(super) fn store(&self, checkpoint: Option<&Checkpoint>) -> Directory {
         let checkpoint = checkpoint.map_or_else(new_checkpoint, Checkpoint::file);
         let mut directory = Directory::default();
@@ -233,7 +234,7 @@ impl Journal {
         directory
     }
 
-    /// A checkpoint of this start, of here.
+    /// Returns a checkpoint of this start at the current offset, with empty lists.
     pub(super) fn checkpoint(&self) -> Checkpoint {
         Checkpoint {
             start: self.start,
@@ -245,7 +246,7 @@ impl Journal {
     }
 }
 
-// The checkpoint.
+// The checkpoint writer.
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Checkpoint {
@@ -253,7 +254,7 @@ pub(super) struct Checkpoint {
     pub(super) bits: u64,
     pub(super) position: At,
     pub(super) before: u32,
-    /// Number, end, number of records, which are dead.
+    /// For each segment: its number, end offset, record count and the numbers of its dead records.
     pub(super) segments: Vec<(u32, u32, u32, Vec<u32>)>,
     pub(super) open: Vec<u64>,
     pub(super) prepared: Vec<u64>,
