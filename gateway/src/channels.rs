@@ -1,19 +1,19 @@
-//! Message channels between queue managers: one task for each, which moves bytes between socket and protocol machine
-//! (`mq_channel::message`), and messages between machine and core. What a channel may do and what becomes of it is the queue
-//! manager's to say (`qmgr`, `channels`).
+//! Message channels between queue managers. Each has a task that moves bytes between its socket and the
+//! protocol state machine (`mq_channel::message`), and messages between that state machine and the core. The
+//! queue manager (`qmgr`, `channels`) decides what a channel may do, and tracks its state.
 //!
-//! | module | what is in it |
+//! | Module | Contents |
 //! |---|---|
-//! | `starter` | starts and stops what the queue manager asks for |
-//! | `calling`, `called` | how a channel begins, at either end |
-//! | `sending`, `receiving` | how messages go, at either end |
-//! | `outgoing` | a message from the transmission queue as it is sent |
-//! | `auto_definition` | channels that define themselves |
-//! | `exits` | which exits a definition names |
-//! | `doubt` | what an operator is told before he decides about a batch in doubt |
-//! | `address` | CONNAME and LOCLADDR |
-//! | `link` | the socket of a channel, and what went over it |
-//! | `error` | why a channel ends, with what to do |
+//! | `starter` | starts and stops channels as the queue manager requests |
+//! | `calling`, `called` | the startup of outbound and inbound channels |
+//! | `sending`, `receiving` | message transfer at each end |
+//! | `outgoing` | prepares a message from the transmission queue for sending |
+//! | `auto_definition` | automatic channel definition |
+//! | `exits` | the exits that a channel definition names |
+//! | `doubt` | manual resolution of an in-doubt batch |
+//! | `address` | parses CONNAME and LOCLADDR |
+//! | `link` | a channel's socket and its traffic counters |
+//! | `error` | channel errors, with advice for the operator |
 
 mod address;
 mod auto_definition;
@@ -53,59 +53,59 @@ pub(crate) use starter::Starter;
 use error::ChannelError;
 use link::Link;
 
-/// Product and version, as partners show them: a queue manager on this platform, of the level that the
-/// protocol here is of.
+/// The product id and version that channel partners display: a queue manager on this platform, at the MQ
+/// level whose protocol is implemented here.
 const PRODUCT: &str = "MQMM09040000";
 
-/// What all message channels share.
+/// State shared by all message channels.
 #[derive(Debug)]
 pub(crate) struct ChannelServer {
-    /// The way into the core.
+    /// The handle for sending commands to the core.
     pub(crate) core: CoreHandle,
-    /// The queue manager.
+    /// The name of the embedded queue manager.
     pub(crate) q_mgr: QMgrName,
     pub(crate) q_mgr_id: Chars<48>,
-    /// For outgoing channels with SSLCIPH.
+    /// The certificates for outgoing channels with SSLCIPH.
     pub(crate) certificates: Arc<Certificates>,
     pub(crate) sni: mq_client::Sni,
-    /// Whether incoming plain connections are refused, also those of clients.
+    /// Whether incoming plain connections are refused, including those of clients.
     pub(crate) requires_tls: bool,
-    /// Starts exits, also those of server-connection channels.
+    /// The host that starts channel exits, including those of server-connection channels.
     pub(crate) exits: ExitHost,
-    /// Reads bodies.
+    /// The reader for message bodies.
     pub(crate) bodies: Bodies,
     pub(crate) incoming: crate::net::IncomingBudget,
-    /// Ends channels between batches: the queue manager stops.
+    /// Cancelled when the queue manager is stopping, so that channels stop between batches.
     pub(crate) quiesce: CancellationToken,
-    /// Ends them at once.
+    /// Cancelled to stop all channels immediately.
     pub(crate) stop: CancellationToken,
-    /// How long two ends may take to agree.
+    /// The time allowed for channel negotiation.
     pub(crate) patience: Duration,
-    /// A partner that takes nothing for this long is cut.
+    /// The time after which a partner that reads nothing is disconnected.
     pub(crate) write_stall: Duration,
-    /// For the counts in status: those that this end started are among the connections.
+    /// The connection count that status reports. It includes the channels that this end started.
     pub(crate) count: Arc<ConnectionCount>,
-    /// What ends each channel.
     pub(crate) at_work: AtWork,
     /// The sockets of server-connection channels.
     pub(crate) clients: instances::Instances,
 }
 
-/// What ends each channel that is at work.
+/// Cancellation handles for the running channels.
 #[derive(Debug, Default)]
 pub(crate) struct AtWork(Mutex<HashMap<ChannelRun, Ends>>);
 
-/// What ends a channel.
+/// The tokens that stop one channel.
 #[derive(Debug, Clone)]
 pub(crate) struct Ends {
-    /// Between batches.
+    /// Stops the channel between batches.
     quiesce: CancellationToken,
     at_once: CancellationToken,
 }
 
 impl AtWork {
     fn lock(&self) -> MutexGuard<'_, HashMap<ChannelRun, Ends>> {
-        // A few lines of map each: no state can be half done.
+        // Ignore poisoning, because each critical section is one map operation, which leaves no partial
+        // state.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -127,14 +127,14 @@ impl ChannelServer {
         Ok(())
     }
 
-    /// A channel begins.
+    /// Registers a channel as running, and returns its stop tokens.
     fn enter(&self, run: ChannelRun) -> Ends {
         let ends = Ends { quiesce: self.quiesce.child_token(), at_once: self.stop.child_token() };
         self.at_work.lock().insert(run, ends.clone());
         ends
     }
 
-    /// What a definition says to the partner.
+    /// Returns the terms that a channel definition proposes to the partner.
     fn terms(&self, channel: ChannelName, attributes: &Attributes) -> MessageTerms {
         let number = |attribute| {
             attributes.int(attribute).and_then(|number| u32::try_from(number).ok()).unwrap_or_default()
@@ -144,7 +144,8 @@ impl ChannelServer {
             qmgr_name: self.q_mgr,
             qmgr_id: self.q_mgr_id,
             product_id: Chars::cut(PRODUCT),
-            // That of the headers (mq_wire::Coding::NATIVE), whatever that of the queue manager's messages is.
+            // The CCSID of the headers (mq_wire::Coding::NATIVE), regardless of the CCSID of the queue
+            // manager's messages.
             ccsid: Ccsid::LATIN_1,
             batch_messages: u16::try_from(number(Attribute::BATCHSZ)).unwrap_or(u16::MAX),
             max_msg_length: match number(Attribute::MAXMSGL) {
@@ -159,10 +160,10 @@ impl ChannelServer {
     }
 }
 
-/// MAXMSGL(0): that of the queue manager.
+/// The maximum message length for MAXMSGL(0), which means the queue manager's limit.
 const LENGTH_MAX: u32 = 104_857_600;
 
-/// What was agreed, as the queue manager needs it.
+/// Converts the negotiated terms to the queue manager's type.
 fn bound(terms: &AgreedTerms) -> ChannelBound {
     ChannelBound {
         partner: terms.partner.qmgr_name,
@@ -174,7 +175,7 @@ fn bound(terms: &AgreedTerms) -> ChannelBound {
     }
 }
 
-/// Asks the core.
+/// Sends a channel command to the core, and waits for the response.
 async fn ask<T>(
     core: &CoreHandle,
     command: impl FnOnce(oneshot::Sender<T>) -> ChannelCommand,
@@ -182,7 +183,7 @@ async fn ask<T>(
     core.ask(Lane::Complete, |answer| Command::MessageChannel(command(answer))).await
 }
 
-/// A channel at work, from the call to its end.
+/// A running channel, from connection to close.
 struct Channel<'a> {
     server: &'a ChannelServer,
     core: &'a CoreHandle,
@@ -193,7 +194,7 @@ struct Channel<'a> {
 }
 
 impl Channel<'_> {
-    /// Both ends agree: messages go until it is over.
+    /// Transfers messages on a negotiated channel until it stops.
     async fn open(&self, mut opened: Opened, mut link: Link) -> Result<(), ChannelError> {
         let terms = bound(opened.terms());
         let partner = terms.partner;
@@ -201,7 +202,7 @@ impl Channel<'_> {
             ask(self.core, |answer| ChannelCommand::Bound { run: self.run, bound: terms, answer }).await?;
         let standing = standing.ok_or(ChannelError::Stopped { in_doubt: false })?;
         let standing = standing.map_err(|other| ChannelError::DoubtWith { partner, other })?;
-        // A sender that hears of a batch here forgets it.
+        // Wait for durability, because the sender forgets a batch once its outcome is reported to it.
         let durable = self.ends.at_once.run_until_cancelled(self.core.durable(Some(needs))).await;
         durable
             .ok_or(ChannelError::Stopped { in_doubt: false })?
@@ -217,7 +218,7 @@ impl Channel<'_> {
         outcome
     }
 
-    /// Where its messages come from, for the exits.
+    /// Returns the origin of this channel's messages, for the exits.
     fn origin(&self) -> Origin {
         Origin::new(&self.name.to_string(), Direction::FromMq)
     }
@@ -226,7 +227,7 @@ impl Channel<'_> {
         Ok(self.core.send(Lane::Complete, Command::MessageChannel(command)).await?)
     }
 
-    /// Says how it ended, to the queue manager and to people.
+    /// Logs how the channel stopped, and reports it to the queue manager.
     async fn over(&self, outcome: Result<(), ChannelError>) {
         self.server.at_work.lock().remove(&self.run);
         let in_doubt = outcome.as_ref().is_err_and(ChannelError::leaves_doubt);
@@ -244,7 +245,7 @@ impl Channel<'_> {
             Err(error) if error.is_ordinary() => tracing::info!("{error}"),
             Err(error) => tracing::warn!("{error}"),
         }
-        // A core that has ended has forgotten the channel.
+        // Ignore the error: if the core has stopped, it has no record of the channel.
         let _ = self.tell(ChannelCommand::Ended { run: self.run, ending }).await;
     }
 }

@@ -1,5 +1,6 @@
-//! The device listeners: the native protocol (`connection`), MQTT and HTTP. Each connection has a task that moves bytes
-//! between its socket and its protocol. `attachment` and `puts` are what they share on the way to the core.
+//! The device listeners: the native protocol (`connection`), MQTT and HTTP. Each connection has a task that
+//! moves bytes between its socket and its protocol implementation. All protocols reach the core through
+//! `attachment` and `puts`.
 
 mod attachment;
 mod bucket;
@@ -42,46 +43,46 @@ use crate::settings::{CertificateName, Config};
 use crate::supervisor::Supervisor;
 use peer_link::Peer;
 
-/// What the connections of the device listeners share.
+/// State shared by all connections of the device listeners.
 #[derive(Debug)]
 pub(crate) struct DeviceServer {
-    /// The way into the core.
+    /// The handle for sending commands to the core.
     pub(crate) core: CoreHandle,
-    /// What the machines are told.
+    /// The limits passed to each protocol state machine.
     pub(crate) limits: Limits,
-    /// What the connections share out.
+    /// The connection and rate limits that all devices share.
     pub(crate) traffic: Traffic,
     pub(crate) incoming: IncomingBudget,
     pub(crate) parts: Parts,
-    /// The gateways that may call here too.
+    /// The peer gateways that may also connect to the native listener.
     pub(crate) peers: Vec<Peer>,
     pub(crate) certificates: Arc<Certificates>,
-    /// Where a device's name is in its certificate.
+    /// The certificate field that holds the device's name.
     pub(crate) certificate_name: CertificateName,
-    /// Until when HELLO must have come.
+    /// The time allowed for a new connection to send HELLO.
     pub(crate) handshake_timeout: Duration,
-    /// Reads bodies.
+    /// The reader for message bodies.
     pub(crate) bodies: Bodies,
-    /// The exits, for puts.
+    /// The exit chain that puts run through.
     pub(crate) chain: Arc<Chain>,
     pub(crate) names: Names,
-    /// An MQTT client that acknowledges nothing for this long is cut.
+    /// The time after which an MQTT client that acknowledges nothing is disconnected.
     pub(crate) ack_timeout: Duration,
-    /// The web pages that may use the HTTP listener.
+    /// The web origins that may use the HTTP listener.
     pub(crate) origins: Vec<String>,
-    /// Says that a will may be due.
+    /// Notified when an MQTT will message may be due.
     pub(crate) wills: Notify,
-    /// Tells devices that the gateway stops.
+    /// Cancelled when shutdown begins, so that connections notify their devices.
     pub(crate) quiesce: CancellationToken,
-    /// Ends all connections.
+    /// Cancelled to close all connections.
     pub(crate) stop: CancellationToken,
-    /// For the counts in status.
+    /// The connection count that status reports.
     pub(crate) count: Arc<ConnectionCount>,
-    /// A device that takes nothing for this long is cut.
+    /// The time after which a device that reads nothing is disconnected.
     pub(crate) write_stall: Duration,
 }
 
-/// Serves devices on the listeners, and moves them to other gateways.
+/// Starts the device listeners and the tasks that move devices to peer gateways.
 pub(crate) fn start(
     server: &Arc<DeviceServer>,
     native: Listener,
@@ -119,14 +120,14 @@ fn listen<F: Future<Output = ()> + Send + 'static>(
     tasks: &Supervisor,
     serve: impl Fn(Arc<DeviceServer>, Accepted) -> F + Send + 'static,
 ) {
-    // Devices count from their login on, not from here.
+    // No limit here, because a connection counts against the device limit only once it logs in.
     let sockets = Arc::new(Semaphore::new(Semaphore::MAX_PERMITS));
     let (server, stop) = (Arc::clone(server), server.quiesce.clone());
     let serve = move |accepted| serve(Arc::clone(&server), accepted);
     tasks.spawn(name, net::accept((listener, net::Use::Device), sockets, tasks.tracker.clone(), stop, serve));
 }
 
-/// The area as the configuration wants it, with what was recovered.
+/// Builds the device store from the configuration and the recovered state.
 pub(crate) fn area(
     config: &Config,
     rules: FleetRules,
@@ -155,7 +156,7 @@ pub(crate) fn area(
     Ok(area)
 }
 
-/// What WELCOME says.
+/// Returns the limits that WELCOME announces.
 pub(crate) fn limits(config: &Config) -> Limits {
     let devices = &config.devices;
     Limits {

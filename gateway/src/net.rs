@@ -32,32 +32,33 @@ pub(crate) use tls::{Certificates, handshake_counts};
 
 use crate::clock;
 
-/// How long an accepted socket waits for a descriptor of the budget: evicted sockets release theirs shortly.
+/// How long an accepted socket waits for a slot in the descriptor budget. Evicted sockets release theirs
+/// shortly.
 const SLOT_WAIT: Duration = Duration::from_millis(100);
 
-/// Accepted connections that were closed before they sent a byte.
+/// The number of accepted connections that closed without sending a byte.
 static EMPTY_CONNECTIONS: AtomicU64 = AtomicU64::new(0);
 
-/// Connections that may wait to be accepted: ten thousand devices come back at once after an outage.
+/// The listen backlog. It is large because ten thousand devices may reconnect at once after an outage.
 const BACKLOG: i32 = 4096;
 
-/// Bytes read from a socket at once: few, until a read has filled its room. Most of what comes is short, and much room is
-/// dear to allocate.
+/// The bounds of the read buffer size. It stays small until a read fills it, because most input is short and
+/// large buffers are expensive to allocate.
 const READ_BYTES_MIN: usize = 4 * 1024;
 const READ_BYTES_MAX: usize = 64 * 1024;
 
-/// Silence after which the kernel looks whether the peer is still there; then how often, and how often in vain.
+/// The TCP keepalive settings: the idle time before the first probe, the probe interval, and the probe count.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(10);
 const KEEPALIVE_PROBES: u32 = 3;
 
-/// How long a closed connection is read from.
+/// The maximum time that input is drained when a connection is closed.
 const DRAIN_MAX: Duration = Duration::from_secs(2);
 
-/// Bytes that a peer takes at least in the time after which it is cut.
+/// The minimum number of bytes that a peer must read per stall timeout to stay connected.
 const WRITE_BYTES_MIN: usize = 16 * 1024;
 
-/// Bytes taken in at most while we are writing.
+/// The maximum number of input bytes that are buffered during a write.
 const READ_WHILE_WRITING_BYTES_MAX: usize = 1024 * 1024;
 
 /// Connects to a queue manager, over TLS if `tls` is given.
@@ -72,11 +73,11 @@ pub(crate) async fn connect_with(
     Connection::connect_with(options, tls).await
 }
 
-/// Listens on an address; the error says what to do.
+/// Binds a listener to `address`. The error explains how to resolve a port conflict.
 pub(crate) fn listen(what: &str, address: SocketAddr) -> anyhow::Result<TcpListener> {
     let bound = || -> io::Result<TcpListener> {
         let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-        // A restart must not wait for connections of the process before it.
+        // A restart must not wait for the previous process's connections to time out.
         socket.set_reuse_address(true)?;
         socket.set_nonblocking(true)?;
         set_options(&socket)?;
@@ -93,7 +94,8 @@ pub(crate) fn listen(what: &str, address: SocketAddr) -> anyhow::Result<TcpListe
     })
 }
 
-/// BACKLOG of a listener: connections that may wait to be accepted. 0 leaves it at [`BACKLOG`].
+/// Applies a listener's BACKLOG attribute, the number of connections that may wait to be accepted. 0 keeps
+/// [`BACKLOG`].
 pub(crate) fn set_backlog(listener: &TcpListener, backlog: Option<i32>) -> io::Result<()> {
     backlog.filter(|backlog| *backlog > 0).map_or(Ok(()), |backlog| SockRef::from(listener).listen(backlog))
 }
@@ -101,34 +103,33 @@ pub(crate) fn set_backlog(listener: &TcpListener, backlog: Option<i32>) -> io::R
 /// A limit on connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Limit {
-    /// The listener's own, from the configuration.
+    /// The listener's configured limit.
     Configured,
     /// The process's limit of open files.
     OpenFiles,
 }
 
-/// What a connection gets from the accept loop.
+/// A connection from the accept loop.
 pub(crate) struct Accepted {
-    /// Its bytes.
     pub(crate) pipe: Pipe,
-    /// Who is at the other end.
+    /// The remote address.
     pub(crate) peer: SocketAddr,
-    /// The limit that it exceeds, if any: it is to be refused in its own protocol.
+    /// The limit that the connection exceeds, if any. It must then be refused in its own protocol.
     pub(crate) over_limit: Option<Limit>,
-    /// Whether it came through the admin listener, which has checked its token.
+    /// Whether the connection came through the admin listener, which has checked its token.
     pub(crate) admin: bool,
-    /// Whether other machines can reach the listener.
+    /// Whether other hosts can reach the listener.
     pub(crate) exposed: bool,
-    /// Held while the connection lives.
+    /// The connection's slot in the listener's limit, held until it closes.
     pub(crate) permit: Option<OwnedSemaphorePermit>,
 }
 
-/// The number of accepted connections that were closed before they sent a byte, as health probes are.
+/// Returns the number of accepted connections that closed without sending a byte, as health probes do.
 pub(crate) fn empty_connections() -> u64 {
     EMPTY_CONNECTIONS.load(Ordering::Relaxed)
 }
 
-/// Accepts until stopped; each connection becomes a task of the tracker.
+/// Accepts connections until `stop` is cancelled, and spawns a task on `tracker` for each.
 pub(crate) async fn accept<F, Fut>(
     (listener, kind): (Listener, Use),
     connections: Arc<Semaphore>,
@@ -140,7 +141,7 @@ pub(crate) async fn accept<F, Fut>(
     Fut: Future<Output = ()> + Send + 'static,
 {
     let exposed = listener.is_exposed();
-    // The last wait for a descriptor was in vain, so surplus sockets are closed without another.
+    // Set if the last wait for a descriptor timed out. Surplus sockets are then closed without waiting.
     let mut shedding = false;
     loop {
         let accepted = tokio::select! {
@@ -167,7 +168,7 @@ pub(crate) async fn accept<F, Fut>(
                 } else {
                     permit.is_none().then_some(Limit::Configured)
                 };
-                // On Linux it has inherited the options of the listener.
+                // On Linux, the socket inherits the listener's options.
                 if !cfg!(target_os = "linux")
                     && let Err(error) = stream.set_up()
                 {
@@ -178,7 +179,8 @@ pub(crate) async fn accept<F, Fut>(
                 tracker.spawn(serve(Accepted { pipe, peer, over_limit, exposed, permit, admin: false }));
             }
             Err(error) => {
-                // Out of descriptors, usually: those who are connected go on, and ends of connections make room.
+                // This usually means that descriptors have run out. Existing connections continue, and free
+                // them as they close.
                 tracing::warn!(%error, "cannot accept a connection; trying again in 100 ms");
                 tokio::select! {
                     () = stop.cancelled() => return,
@@ -189,7 +191,8 @@ pub(crate) async fn accept<F, Fut>(
     }
 }
 
-/// Connects to an address, from the first of these local ones that is free; from any if there are none.
+/// Connects to `address` from the first free address in `locals`, or from any local address if `locals` is
+/// empty.
 pub(crate) async fn dial(address: SocketAddr, locals: &[SocketAddr]) -> io::Result<Pipe> {
     let connect = async |local: Option<&SocketAddr>| {
         let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
@@ -203,7 +206,7 @@ pub(crate) async fn dial(address: SocketAddr, locals: &[SocketAddr]) -> io::Resu
     };
     let mut outcome = connect(locals.first()).await;
     for local in locals.iter().skip(1) {
-        // Only the local address may be another one's.
+        // Try the next local address only if this one is in use.
         if !outcome.as_ref().is_err_and(|error: &io::Error| error.kind() == io::ErrorKind::AddrInUse) {
             break;
         }
@@ -229,7 +232,7 @@ impl Listener {
         }
     }
 
-    /// Whether other machines can reach it. One that does not say where it is, they may.
+    /// Returns `true` if other hosts can reach the listener, or if its address is unknown.
     fn is_exposed(&self) -> bool {
         match self {
             Self::Tcp(listener) => !listener.local_addr().is_ok_and(|address| address.ip().is_loopback()),
@@ -249,8 +252,10 @@ impl Listener {
     }
 }
 
-/// Requests and answers are small and awaited: nothing may wait for more bytes. A client that vanished without a word
-/// (power, network) holds its unit of work: probes find out, since a server may not send heartbeats to every client.
+/// Disables Nagle's algorithm and enables TCP keepalive.
+///
+/// Requests and responses are small and latency-sensitive. Keepalive detects a client that lost power or its
+/// network while holding a unit of work, because a server may not send heartbeats to every client.
 fn set_options(socket: &Socket) -> io::Result<()> {
     socket.set_tcp_nodelay(true)?;
     let keepalive = TcpKeepalive::new()
@@ -264,7 +269,7 @@ fn set_options(socket: &Socket) -> io::Result<()> {
 #[derive(Debug)]
 pub(crate) enum Stream {
     Tcp(TcpStream),
-    /// Boxed, so that plain connections are no larger for it.
+    /// Boxed, so that plain connections stay small.
     Tls(Box<mqe_tls::Stream>),
     /// An operator's connection to the admin socket.
     Unix(tokio::net::UnixStream),
@@ -301,7 +306,8 @@ impl Stream {
     fn try_read_buf(&mut self, buffer: &mut BytesMut) -> io::Result<usize> {
         match self {
             Self::Tcp(stream) => {
-                // A read that leaves room has emptied the socket. Told so, the runtime spares the read that would find that out.
+                // A short read has drained the socket. Reporting `WouldBlock` clears the runtime's readiness
+                // flag, which saves one more read.
                 let mut short = None;
                 let outcome = stream.try_io(Interest::READABLE, || match stream.try_read_buf(buffer)? {
                     read if read > 0 && buffer.len() < buffer.capacity() => {
@@ -340,29 +346,28 @@ impl Stream {
     }
 }
 
-/// The bytes of a connection.
+/// A connection's byte stream, with or without TLS.
 #[derive(Debug)]
 pub(crate) struct Pipe {
     stream: Stream,
-    /// What came while we were writing.
+    /// Input that has been received, such as during a write, but not yet returned.
     buffer: BytesMut,
-    /// The peer has ended its side.
+    /// Whether the peer has closed its sending side.
     ended: bool,
-    /// Whether a peer that sends something does not count as stalled.
+    /// Whether input from the peer extends the stall timeout of a write.
     patient: bool,
     /// Whether a blocked write waits while the kernel's buffers drain.
     tolerates_slow_link: bool,
-    /// The room for the next read.
+    /// The buffer size for the next read.
     read_bytes: usize,
     /// Whether the peer has sent anything.
     heard: bool,
     wanted_tls: bool,
-    /// After the stream, so that the socket is closed before its slot is released.
+    /// Declared after the stream, so that the socket is closed before its slot is released.
     _slot: Option<Slot>,
 }
 
 impl Pipe {
-    /// The bytes of this socket.
     pub(crate) fn new(stream: Stream) -> Self {
         let (buffer, read_bytes) = (BytesMut::new(), READ_BYTES_MIN);
         Self {
@@ -378,7 +383,7 @@ impl Pipe {
         }
     }
 
-    /// Wraps a socket that no accept loop has counted in the budget of descriptors.
+    /// Wraps a socket that did not come from an accept loop, and counts it in the descriptor budget.
     pub(crate) fn own(stream: Stream) -> Self {
         Self { _slot: DESCRIPTORS.take(Use::Own), ..Self::new(stream) }
     }
@@ -398,8 +403,8 @@ impl Pipe {
         Some(Arc::new(session))
     }
 
-    /// Waits for the first byte without consuming it, and returns whether it starts a TLS handshake. If none comes, this logs
-    /// why and returns `None`.
+    /// Waits for the first byte without consuming it, and returns whether it starts a TLS handshake. If none
+    /// arrives, logs the reason and returns `None`.
     pub(crate) async fn starts_with_tls(&mut self, limit: Duration) -> Option<bool> {
         let Stream::Tcp(stream) = &self.stream else { return Some(false) };
         let mut first = [0];
@@ -417,7 +422,7 @@ impl Pipe {
         None
     }
 
-    /// Whether a plain connection started with a TLS handshake.
+    /// Returns `true` if a plain connection started with a TLS handshake.
     pub(crate) fn wanted_tls(&self) -> bool {
         self.wanted_tls
     }
@@ -437,23 +442,24 @@ impl Pipe {
         Ok(Self { stream: Stream::Tls(Box::new(handshake(socket).await?)), heard: true, ..self })
     }
 
-    /// Counts a finished connection that its peer closed without sending a byte, and returns whether it was one.
+    /// Counts the connection if the peer closed it without sending a byte, and returns whether it did.
     pub(crate) fn count_if_empty(&self) -> bool {
         let is_empty = self.ended && !self.heard;
         EMPTY_CONNECTIONS.fetch_add(is_empty.into(), Ordering::Relaxed);
         is_empty
     }
 
-    /// KAINT: seconds of silence after which the system probes. AUTO (-1) and 0 leave it at [`KEEPALIVE_AFTER`].
+    /// Applies KAINT, the idle seconds before TCP keepalive probes start. AUTO (-1) and 0 keep
+    /// [`KEEPALIVE_AFTER`].
     pub(crate) fn keep_alive(&self, seconds: Option<i32>) -> io::Result<()> {
-        /// The most that Linux takes (tcp(7), TCP_KEEPIDLE).
+        /// The maximum that Linux accepts (tcp(7), TCP_KEEPIDLE).
         const SECONDS_MAX: u32 = 32_767;
         let (Some(stream), Some(seconds @ 1..)) = (self.stream.socket(), seconds) else { return Ok(()) };
         let after = Duration::from_secs(seconds.unsigned_abs().min(SECONDS_MAX).into());
         SockRef::from(stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(after))
     }
 
-    /// From now on a write waits as long as the peer sends something.
+    /// Makes a blocked write wait as long as the peer keeps sending.
     pub(crate) fn bear_with_a_peer_that_speaks(&mut self) {
         self.patient = true;
     }
@@ -463,12 +469,13 @@ impl Pipe {
         self.tolerates_slow_link = true;
     }
 
-    /// Returns the bytes that were written and have not reached the peer, if there are any.
+    /// Returns the number of written bytes that have not reached the peer, or `None` if there are none.
     pub(crate) fn backlog(&self) -> Option<u32> {
         SendQueue::of(self.stream.socket()?)?.backlog()
     }
 
-    /// Returns whether the peer had read everything. Call it when [`Pipe::read`] has returned the end of the stream.
+    /// Returns whether the peer had read everything. Call it when [`Pipe::read`] has returned the end of the
+    /// stream.
     pub(crate) fn was_read_to_the_end(&self) -> bool {
         #[cfg(test)]
         if let Stream::Simulated(stream) = &self.stream {
@@ -477,7 +484,8 @@ impl Pipe {
         was_read_to_the_end(self.stream.socket())
     }
 
-    /// What came next; none at the end. Cancel safe. An idle connection holds no buffer.
+    /// Returns the next input, or `None` at the end of the stream. Cancel safe. An idle connection holds no
+    /// buffer.
     pub(crate) async fn read(&mut self) -> io::Result<Option<Bytes>> {
         while self.buffer.is_empty() && !self.ended {
             self.stream.ready(Interest::READABLE).await?;
@@ -489,11 +497,11 @@ impl Pipe {
         Ok(Some(std::mem::take(&mut self.buffer).freeze()))
     }
 
-    /// Writes all of it. A peer that takes less than [`WRITE_BYTES_MIN`] in `stall_max` is cut: what it holds back is
-    /// memory of everybody.
+    /// Writes all of `bytes`. Fails if the peer reads less than [`WRITE_BYTES_MIN`] within `stall_max`,
+    /// because its pending output uses shared memory.
     ///
-    /// What the peer sends meanwhile is taken in, up to a bound: two ends that both write and do not read would wait
-    /// for each other.
+    /// Input is buffered meanwhile, up to a limit, because two ends that both write without reading would
+    /// deadlock.
     pub(crate) async fn write(&mut self, mut bytes: Bytes, stall_max: Duration) -> io::Result<()> {
         let mut deadline = clock::now().instant + stall_max;
         let (mut left_then, mut stall) = (bytes.len(), Stall::default());
@@ -536,7 +544,7 @@ impl Pipe {
         Ok(())
     }
 
-    /// Writes what a machine has to say; small pieces together.
+    /// Writes a state machine's pending output, joining the pieces into one write.
     pub(crate) async fn write_from(
         &mut self,
         mut next: impl FnMut() -> Option<Bytes>,
@@ -548,7 +556,7 @@ impl Pipe {
         self.write(joined.into(), stall_max).await
     }
 
-    /// Takes in what is there.
+    /// Reads the available input into the buffer, without waiting.
     fn take_in(&mut self) -> io::Result<()> {
         let before = self.buffer.len();
         if self.tls().is_none() {
@@ -574,14 +582,14 @@ impl Pipe {
         Ok(())
     }
 
-    /// Ends the sending side, and reads what the peer still sends until it ends too or [`DRAIN_MAX`] is over: a close
-    /// with bytes unread would reset the connection, and the peer might never read our last words.
+    /// Shuts down the sending side, and drains input until the peer closes or [`DRAIN_MAX`] has passed.
+    /// Closing with unread input would reset the connection, and the peer might miss the last output.
     pub(crate) async fn close(mut self) {
         if self.ended {
             return;
         }
         let drain = async {
-            // A peer that is gone already does not need to be told.
+            // Ignore the error, because the peer may have disconnected already.
             let _ = self.stream.shutdown().await;
             let mut scratch = BytesMut::with_capacity(4096);
             while self.stream.ready(Interest::READABLE).await.is_ok() {
@@ -592,7 +600,7 @@ impl Pipe {
                 }
             }
         };
-        // Late or in time: the socket is closed now.
+        // The socket is closed whether or not the drain timed out.
         let _ = tokio::time::timeout(DRAIN_MAX, drain).await;
     }
 }

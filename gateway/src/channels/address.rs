@@ -1,8 +1,8 @@
-//! CONNAME and LOCLADDR: where a partner is, and from where it is called.
+//! Parses CONNAME, the partner's addresses, and LOCLADDR, the local addresses to connect from.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// The port of a CONNAME without one.
+/// The default port of a CONNAME.
 const PORT: u16 = 1414;
 
 /// One address of a CONNAME.
@@ -18,7 +18,7 @@ impl std::fmt::Display for Address {
     }
 }
 
-/// The addresses of a CONNAME, in the order in which they are tried.
+/// Parses a CONNAME into its addresses, in the order in which they are tried.
 pub(super) fn addresses(conname: &str) -> Result<Vec<Address>, String> {
     conname.split(',').map(|one| address(one.trim())).collect()
 }
@@ -34,8 +34,9 @@ fn address(text: &str) -> Result<Address, String> {
     if host.is_empty() { Err(wrong()) } else { Ok(Address { host: host.to_owned(), port }) }
 }
 
-/// The addresses that LOCLADDR allows, for a partner that has this one: `address`, `address(port)`, `address(low,high)` or
-/// `(low,high)`; none if it says nothing. Port 0 is any.
+/// Parses LOCLADDR into the local addresses from which to connect to `partner`. The forms are `address`,
+/// `address(port)`, `address(low,high)` and `(low,high)`. A blank value gives an empty list. Port 0 means any
+/// port.
 pub(super) fn local_addresses(text: &str, partner: IpAddr) -> Result<Vec<SocketAddr>, String> {
     let text = text.trim();
     if text.is_empty() {

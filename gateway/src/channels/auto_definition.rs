@@ -1,4 +1,4 @@
-//! A channel defines itself: CHADEXIT is asked, and what it has changed is read as MQSC reads it.
+//! Channel auto-definition: calls CHADEXIT, and validates its changes with the MQSC parser.
 
 use mq_wire::Reason;
 use mqe_exits::channel::{ChannelContext, ChannelDefinition, EndedByExit, ExitPoint, NamedExit};
@@ -9,7 +9,8 @@ use super::{ChannelServer, ask};
 use crate::core::{ChannelCommand, CoreHandle, Stopped};
 
 impl ChannelServer {
-    /// Defines a server-connection channel for a client, if the queue manager does that. Says whether it is there now.
+    /// Defines a server-connection channel for a client, if auto-definition is enabled. Returns whether the
+    /// channel now exists.
     pub(crate) async fn define_for_client(
         &self,
         core: &CoreHandle,
@@ -19,12 +20,12 @@ impl ChannelServer {
         let (channel, address) = (caller.name, caller.address);
         match ask(core, |answer| ChannelCommand::LookUpModel { channel, address, exposed, answer }).await? {
             Some(definition) => self.define(core, caller, definition).await,
-            // Another client may have been quicker.
+            // Another client may have defined the channel meanwhile.
             None => Ok(core.channel(channel).await?.is_some()),
         }
     }
 
-    /// Says whether the channel is there now.
+    /// Runs the auto-definition exit and defines the channel. Returns whether the channel now exists.
     pub(super) async fn define(
         &self,
         core: &CoreHandle,
@@ -52,7 +53,8 @@ impl ChannelServer {
         Ok(outcome.is_ok())
     }
 
-    /// What the exit wants otherwise; or why there is to be no channel, for the event and for people.
+    /// Runs CHADEXIT, and returns the attributes that it changed. If the definition is refused, returns a
+    /// reason code for the event and a text for the log.
     async fn changes(
         &self,
         caller: &ChannelContext,
@@ -78,7 +80,7 @@ impl ChannelServer {
     }
 }
 
-/// A definition as an exit sees it.
+/// Converts a definition to the form that an exit receives.
 fn shown(definition: &AutoDefinition) -> ChannelDefinition {
     let mut shown = ChannelDefinition::default();
     for (attribute, value) in definition.attributes.iter() {
@@ -99,7 +101,7 @@ fn texts(value: &Value) -> Vec<String> {
     }
 }
 
-/// What differs from the model, read as an ALTER would be.
+/// Returns the attributes that differ from the model, parsed as an ALTER command.
 fn read_changes(model: &ChannelDefinition, wanted: &ChannelDefinition) -> Result<Attributes, String> {
     let mut command = format!("ALTER CHANNEL(NEW) CHLTYPE({})", model.value("CHLTYPE").unwrap_or_default());
     for (attribute, values) in wanted.iter().filter(|(attribute, values)| model.list(attribute) != *values) {
@@ -114,7 +116,8 @@ fn read_changes(model: &ChannelDefinition, wanted: &ChannelDefinition) -> Result
     }
 }
 
-/// Numbers and keywords stand bare. Anything else may be a caller's word, and must stay one value.
+/// Quotes a value unless it is a number or keyword. Other text may come from the remote end, and must stay a
+/// single value.
 fn quoted(value: &str) -> String {
     let bare =
         !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit());

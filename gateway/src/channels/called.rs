@@ -1,5 +1,5 @@
-//! A channel that the partner starts: its definition is found or made, the security exit decides, and only then the queue manager
-//! lets it run.
+//! Inbound channels, which the partner starts. The definition is looked up or auto-defined, and the security
+//! exit runs, before the queue manager admits the channel.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::clock;
 use crate::core::{ChannelCommand, Command, CoreHandle, Farewell};
 use crate::net::Pipe;
 
-/// Serves a partner that calls, until it is over. `first` is what was read of its socket.
+/// Serves an inbound channel until it stops. `first` is the input already read from its socket.
 pub(crate) async fn serve(server: &ChannelServer, pipe: Pipe, peer: SocketAddr, exposed: bool, first: Bytes) {
     let Ok(core) = server.core.newest().await else { return };
     let core = Arc::new(core);
@@ -51,18 +51,18 @@ pub(crate) async fn serve(server: &ChannelServer, pipe: Pipe, peer: SocketAddr, 
     .await;
 }
 
-/// The end that is called, until the channel is open.
+/// The responding end of a channel, until negotiation completes.
 struct Responder<'a> {
     server: &'a ChannelServer,
     core: Arc<CoreHandle>,
     peer: SocketAddr,
-    /// Whether other machines can reach the listener.
+    /// Whether other hosts can reach the listener.
     exposed: bool,
     machine: Called,
     link: Link,
 }
 
-/// A partner that was let in.
+/// A channel that the queue manager has accepted.
 struct Admitted {
     run: ChannelRun,
     name: ChannelName,
@@ -70,7 +70,8 @@ struct Admitted {
 }
 
 impl Responder<'_> {
-    /// Hears who calls, and decides. None: it will be called back.
+    /// Reads the partner's initial data, and accepts or refuses the channel. Returns `None` if the partner
+    /// will be called back.
     async fn admit(&mut self, first: &[u8]) -> Result<Option<Admitted>, ChannelError> {
         self.machine.handle_bytes(clock::now().instant, first)?;
         let ChannelCall { channel: name, partner, requests, wrap, secures } =
@@ -91,7 +92,7 @@ impl Responder<'_> {
         let (kind, attributes) = self.definition(&call, &context).await?;
         let tls = self.link.pipe.session();
         qmgr::check_tls(&attributes, tls.as_deref())?;
-        // A sender's exits run when it calls back.
+        // A sender channel's exits run only when it calls back.
         if kind != ObjectKind::Sender {
             self.link.serve(self.server, context, &attributes).await?;
             if secures {
@@ -135,7 +136,7 @@ impl Responder<'_> {
         }
     }
 
-    /// Security messages go to and fro until our exit has no more to say.
+    /// Exchanges security messages until the local security exit has no reply.
     async fn exchange(&mut self) -> Result<(), ChannelError> {
         loop {
             let heard = self.until(Called::poll_security).await?;
@@ -144,7 +145,7 @@ impl Responder<'_> {
         }
     }
 
-    /// Tells the partner that it is let in, and runs the channel.
+    /// Confirms the channel to the partner, and runs it.
     async fn run(mut self, Admitted { run, name, attributes }: Admitted) {
         let (server, core) = (self.server, Arc::clone(&self.core));
         let lost = ChannelCommand::Ended { run, ending: ChannelEnding::Failed { in_doubt: true } };
@@ -173,7 +174,7 @@ impl Responder<'_> {
 
     async fn agree(&mut self, channel: &Channel<'_>) -> Result<(), ChannelError> {
         let now = clock::now().instant;
-        // With a partner that has a security exit the terms were agreed before it spoke.
+        // If the partner has a security exit, the terms were already agreed before the security exchange.
         match self.machine.call() {
             Some(_) => self.machine.accept(now, self.server.terms(channel.name, channel.attributes))?,
             None => self.machine.secured(now),
@@ -181,7 +182,7 @@ impl Responder<'_> {
         self.until(|machine| machine.is_agreed().then_some(())).await
     }
 
-    /// Talks with the partner until the machine has what is wanted.
+    /// Drives the state machine until `wanted` returns a value.
     async fn until<T>(&mut self, wanted: impl Fn(&mut Called) -> Option<T>) -> Result<T, ChannelError> {
         let Self { machine, link, .. } = self;
         loop {
@@ -199,7 +200,7 @@ impl Responder<'_> {
         }
     }
 
-    /// With a last word, if there is one and anybody hears it.
+    /// Tries to send any pending output, and closes the connection.
     async fn close(mut self) {
         let _ = self.link.flush(|| self.machine.poll_output()).await;
         self.link.close().await;

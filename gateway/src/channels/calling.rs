@@ -1,4 +1,4 @@
-//! A channel that this end starts: it calls the partner, and both agree.
+//! Outbound channels, which this end starts by connecting to the partner and negotiating.
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,7 +19,7 @@ use crate::clock;
 use crate::core::{ChannelCommand, Command, Farewell};
 use crate::net;
 
-/// Starts a channel, and runs it until it is over.
+/// Starts a channel, and runs it until it stops.
 pub(super) async fn start(
     server: Arc<ChannelServer>,
     run: ChannelRun,
@@ -66,13 +66,14 @@ async fn begin(channel: &Channel<'_>, kind: ObjectKind) -> Result<(), ChannelErr
     }
 }
 
-/// Calls the addresses of a channel's CONNAME.
+/// Connects to the addresses in a channel's CONNAME.
 struct Dialler<'a> {
     server: &'a ChannelServer,
     name: ChannelName,
     attributes: &'a Attributes,
     sends: bool,
-    /// The running channel, whose status shows the address being called; none for a ping or a question.
+    /// The running channel, whose status shows the address being tried. `None` for a ping or an in-doubt
+    /// query.
     channel: Option<&'a Channel<'a>>,
 }
 
@@ -97,7 +98,7 @@ impl Dialler<'_> {
                 }
             }
         }
-        // A partner that hung up on a requester may still call back.
+        // A partner that closed a requester's connection may still call back.
         if let Some(at) = failed.iter().position(|(_, error)| matches!(error, ChannelError::CallsBack)) {
             return Err(failed.swap_remove(at).1);
         }
@@ -153,7 +154,7 @@ impl Dialler<'_> {
     }
 }
 
-/// Negotiates until both ends agree, or the partner wants to call back.
+/// Negotiates until both ends agree, or the partner announces that it will call back.
 async fn agree(dialler: &Dialler<'_>, link: &mut Link) -> Result<Call, ChannelError> {
     let Dialler { server, name, attributes, sends, .. } = *dialler;
     let mut caller =
@@ -173,21 +174,22 @@ async fn agree(dialler: &Dialler<'_>, link: &mut Link) -> Result<Call, ChannelEr
             if let Some(code) = error.status() {
                 caller.refuse(clock::now().instant, code);
             }
-            // A last word, if there is one.
+            // Try to send any pending error status.
             let _ = link.flush(|| caller.poll_output()).await;
             return Err(error);
         }
     }
 }
 
-/// Waits for more from the partner, and lets the security exit answer what is for it.
+/// Waits for input from the partner, and passes security messages to the security exit.
 async fn hear(caller: &mut Caller, link: &mut Link) -> Result<(), ChannelError> {
     tokio::select! {
         read = link.read() => match read? {
             Some(bytes) => caller.handle_bytes(clock::now().instant, &bytes)?,
             None => {
                 caller.handle_end_of_stream()?;
-                // A sender that will call back may just hang up, but so may anything else: other addresses are tried too.
+                // A sender that will call back may simply disconnect. So may any other server, so the
+                // remaining addresses are still tried.
                 return Err(ChannelError::CallsBack);
             }
         },
@@ -205,7 +207,8 @@ async fn hear(caller: &mut Caller, link: &mut Link) -> Result<(), ChannelError> 
     Ok(())
 }
 
-/// Asks the partner what became of a batch, and does nothing about it. Says who was asked, and whether it has the batch.
+/// Queries the partner for the outcome of a batch, without resolving it. Returns the partner's name, and
+/// whether it committed the batch.
 pub(super) async fn ask(
     server: &ChannelServer,
     name: ChannelName,
@@ -217,7 +220,7 @@ pub(super) async fn ask(
     Ok((partner, event == SendingEvent::Resolved { committed: true }))
 }
 
-/// PING CHANNEL: data to the partner and back.
+/// Implements PING CHANNEL: sends data to the partner and waits for the echo.
 pub(super) async fn ping(
     server: &ChannelServer,
     name: ChannelName,
@@ -228,7 +231,7 @@ pub(super) async fn ping(
     question(server, name, attributes, ping).await.map(drop)
 }
 
-/// Calls the partner for one question and its answer.
+/// Connects to the partner for a single request and its response.
 async fn question(
     server: &ChannelServer,
     name: ChannelName,
@@ -244,7 +247,7 @@ async fn question(
     let mut end = SendingEnd::new(opened).ok_or(ChannelError::CallsBack)?;
     ask(&mut end);
     let answer = loop {
-        // A wish to close says nothing about a batch.
+        // Skip a close request, because it is not the response.
         if let Some(answer) =
             std::iter::from_fn(|| end.poll_event()).find(|event| *event != SendingEvent::CloseWanted)
         {

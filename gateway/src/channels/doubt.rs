@@ -1,7 +1,8 @@
-//! A batch in doubt, before somebody decides about it by hand: what the partner says became of it, and what each order would do.
+//! Manual resolution of an in-doubt batch: queries the partner for the outcome, and explains what each action
+//! would do.
 //!
-//! START CHANNEL resolves a batch by itself. This is for channels that cannot be started, and so the easy order does what the
-//! partner says, and another one needs to be forced.
+//! START CHANNEL resolves a batch automatically, so this is for channels that cannot be started. By default
+//! it follows the partner's outcome. Any other action must be forced.
 
 use mq_wire::{ChannelName, QMgrName};
 use mqsc::Name;
@@ -11,19 +12,20 @@ use super::{ChannelServer, calling};
 use crate::core::{ChannelCommand, Command, Lane};
 use crate::report::RequestError;
 
-/// What an operator wants to become of a batch in doubt.
+/// An operator's request to resolve an in-doubt batch.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Order {
     pub(crate) channel: ChannelName,
-    /// Committed, or backed out; none is what the partner says.
+    /// Whether to commit or back out. `None` follows the partner's outcome.
     pub(crate) commit: Option<bool>,
-    /// Whatever the partner says, and also if it says nothing.
+    /// Whether to apply `commit` even if the partner disagrees or cannot be reached.
     pub(crate) force: bool,
-    /// Say what would be done, and do nothing.
+    /// Whether to only report what would be done.
     pub(crate) dry_run: bool,
 }
 
-/// Does it. Says what is known, and what was done; an error says what to do instead.
+/// Resolves an in-doubt batch, and returns lines that describe its state and the action taken. An error
+/// explains what to do instead.
 pub(crate) async fn resolve(server: &ChannelServer, order: Order) -> Result<Vec<String>, RequestError> {
     let core = server.core.newest().await?;
     let name = Name::from(order.channel);
@@ -49,7 +51,7 @@ pub(crate) async fn resolve(server: &ChannelServer, order: Order) -> Result<Vec<
     Ok(lines)
 }
 
-/// Whether the partner has the batch; an error says why it cannot be asked.
+/// Returns whether the partner committed the batch, or the reason it could not be queried.
 async fn partner_says(
     server: &ChannelServer,
     channel: ChannelName,
@@ -88,7 +90,8 @@ fn explain(name: Name, doubt: &DoubtReport, said: &Result<bool, String>) -> Vec<
     lines
 }
 
-/// What is done: the partner's word, or the operator's where that is the same or is forced.
+/// Returns whether to commit. The operator's choice applies only if it matches the partner's outcome or is
+/// forced.
 fn decide(order: Order, said: Option<bool>) -> Result<bool, String> {
     match (order.commit, said) {
         (None, Some(said)) => Ok(said),

@@ -1,4 +1,4 @@
-//! Why a channel ends: a line for the log, with the number that MQ gives it, and what to do.
+//! Channel errors. Each is a log line with IBM MQ's message number and advice for the operator.
 
 use std::io;
 
@@ -10,7 +10,7 @@ use qmgr::{CallRefusal, NowhereToGo, TlsRefusal};
 use crate::core::Stopped;
 use crate::net::UploadError;
 
-/// Why a channel ended other than in order.
+/// The reason a channel stopped abnormally.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ChannelError {
     #[error("{}", protocol(.error))]
@@ -62,12 +62,13 @@ pub(super) enum ChannelError {
 }
 
 impl ChannelError {
-    /// Why the core gives no transmission queue. It may have ended the channel already, for a call of the partner.
+    /// Converts the core's reason for not opening the transmission queue. HCONN_ERROR means that the core has
+    /// already stopped this channel, such as for an inbound call from the partner.
     pub(super) fn of_queue(reason: Reason) -> Self {
         if reason == Reason::HCONN_ERROR { Self::Stopped { in_doubt: false } } else { Self::Queue(reason) }
     }
 
-    /// Whether the partner may have the batch that was under way.
+    /// Returns `true` if the partner may have committed the batch in progress.
     pub(super) fn leaves_doubt(&self) -> bool {
         match self {
             Self::Protocol { in_doubt, .. }
@@ -79,7 +80,7 @@ impl ChannelError {
         }
     }
 
-    /// The same, where it is known.
+    /// Sets the in-doubt flag, on the variants that have one.
     pub(super) fn in_doubt(self, doubt: bool) -> Self {
         match self {
             Self::Protocol { error, .. } => Self::Protocol { error, in_doubt: doubt },
@@ -91,7 +92,8 @@ impl ChannelError {
         }
     }
 
-    /// What the partner is still to be told. Of its own errors a machine has told it.
+    /// Returns the status code that must still be sent to the partner. The state machine has already reported
+    /// its own errors.
     pub(super) fn status(&self) -> Option<StatusCode> {
         match self {
             Self::Exit { .. } => Some(StatusCode::CLOSED_BY_EXIT),
@@ -103,7 +105,7 @@ impl ChannelError {
         }
     }
 
-    /// Whether nobody has to do anything about it.
+    /// Returns `true` if the error needs no operator action.
     pub(super) fn is_ordinary(&self) -> bool {
         matches!(self, Self::PartnerCloses | Self::Stopped { .. } | Self::CallsBack | Self::Core { .. })
     }

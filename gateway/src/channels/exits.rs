@@ -1,4 +1,5 @@
-//! Which exits a definition names, which there are, and how much they are given at once. `mqe_exits::channel` runs them.
+//! Lists the exits that a channel definition names and those that are available, and batches their input.
+//! `mqe_exits::channel` runs them.
 
 use std::pin::pin;
 use std::task::Poll;
@@ -11,10 +12,10 @@ use qmgr::ExitNames;
 
 use crate::net::Pipe;
 
-/// Bytes that are collected for one call to the exits' thread. Each call costs two context switches.
+/// The number of bytes collected for one call to the exits' thread. Each call costs two context switches.
 pub(super) const EXIT_CALL_BYTES: usize = 256 * 1024;
 
-/// Each point of a channel with the attributes for names and data, in the order in which exits start.
+/// Each exit point with its name and data attributes, in the order in which exits start.
 const POINTS: [(ExitPoint, Attribute, Attribute); 5] = [
     (ExitPoint::Security, Attribute::SCYEXIT, Attribute::SCYDATA),
     (ExitPoint::Message, Attribute::MSGEXIT, Attribute::MSGDATA),
@@ -23,7 +24,7 @@ const POINTS: [(ExitPoint, Attribute, Attribute); 5] = [
     (ExitPoint::Retry, Attribute::MREXIT, Attribute::MRDATA),
 ];
 
-/// The exits of a channel. Names and data go together by their positions.
+/// Returns the exits that a channel definition names. Names and data are paired by position.
 pub(crate) fn named_exits(attributes: &Attributes) -> Vec<NamedExit> {
     let at = |(point, names, data)| {
         let pairs = attributes.texts(names).zip(attributes.texts(data).chain(std::iter::repeat("")));
@@ -32,7 +33,7 @@ pub(crate) fn named_exits(attributes: &Attributes) -> Vec<NamedExit> {
     POINTS.into_iter().flat_map(at).filter(|exit| !exit.name.is_empty()).collect()
 }
 
-/// What DEFINE and START check against.
+/// Returns the available exit names, which DEFINE and START validate against.
 pub(crate) fn exit_names(registry: &Registry) -> ExitNames {
     let points = POINTS
         .map(|(point, names, _)| (point, names))
@@ -42,8 +43,8 @@ pub(crate) fn exit_names(registry: &Registry) -> ExitNames {
     ExitNames(points.map(|(point, attribute)| (attribute, kinds(point))).collect())
 }
 
-/// Appends what the socket has ready to `bytes`. Never suspends, so the caller's read stays cancel safe. After an error the pipe
-/// reports its end at the next read.
+/// Appends the socket's available input to `bytes`. Never suspends, so the caller's read stays cancel safe.
+/// After an error, the pipe's next read returns the end of the stream.
 pub(super) async fn with_waiting(mut bytes: Bytes, pipe: &mut Pipe) -> Bytes {
     while bytes.len() < EXIT_CALL_BYTES {
         let ready = std::future::poll_fn(|context| Poll::Ready(pin!(pipe.read()).poll(context))).await;

@@ -1,5 +1,5 @@
-//! How many sockets a channel serves: MAXINST of all clients, MAXINSTC of one address. What is over
-//! is refused with the status that clients know as 2537, channel not available.
+//! Enforces a channel's connection limits: MAXINST for all clients, and MAXINSTC for one address. Further
+//! connections are refused with the status that clients see as 2537, channel not available.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use mq_wire::ChannelName;
 use tokio_util::sync::CancellationToken;
 
-/// Which limit was reached.
+/// The limit that was reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Full {
     #[error("the channel has reached its MAXINST limit")]
@@ -17,7 +17,7 @@ pub(crate) enum Full {
     Client,
 }
 
-/// The sockets that are served, by channel and address.
+/// The open connections, counted by channel and client address.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Instances {
     counts: Arc<Mutex<HashMap<ChannelName, Counts>>>,
@@ -27,12 +27,12 @@ pub(crate) struct Instances {
 struct Counts {
     all: u32,
     by_client: HashMap<IpAddr, u32>,
-    /// What closes the sockets of an address.
+    /// The tokens that disconnect each client address.
     hang_ups: HashMap<IpAddr, CancellationToken>,
 }
 
 impl Instances {
-    /// Counts one more until the guard is dropped.
+    /// Counts a connection until the returned guard is dropped. Fails if a limit has been reached.
     pub(crate) fn enter(
         &self,
         channel: ChannelName,
@@ -56,7 +56,7 @@ impl Instances {
         Ok(Instance { instances: self.clone(), channel, client, hung_up })
     }
 
-    /// Closes the sockets that a client has on a channel now.
+    /// Closes a client's current connections on a channel.
     pub(crate) fn hang_up(&self, channel: ChannelName, client: IpAddr) {
         if let Some(token) =
             self.lock().get_mut(&channel).and_then(|counted| counted.hang_ups.remove(&client))
@@ -82,12 +82,12 @@ impl Instances {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<ChannelName, Counts>> {
-        // Every change is whole before anything could panic.
+        // Ignore poisoning, because every update is complete before anything can panic.
         self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// A socket that counts.
+/// A connection that counts against its channel's limits until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Instance {
     instances: Instances,
@@ -97,7 +97,7 @@ pub(crate) struct Instance {
 }
 
 impl Instance {
-    /// Until an operator wants the socket closed; for ever as long as it is no instance.
+    /// Waits until an operator requests that the connection be closed. Stays pending if `instance` is `None`.
     pub(crate) async fn hung_up(instance: Option<&Self>) {
         match instance {
             Some(instance) => instance.hung_up.cancelled().await,

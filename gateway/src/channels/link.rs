@@ -1,4 +1,4 @@
-//! The socket of a message channel: its bytes, the counts of them, and the exits that they pass.
+//! The socket of a message channel, with its traffic counters and its send and receive exits.
 
 use std::io;
 use std::time::Duration;
@@ -22,11 +22,12 @@ pub(super) struct Link {
     pub(super) pipe: Pipe,
     write_stall: Duration,
     traffic: Traffic,
-    /// As agreed; none as long as the channel is not open, and segments pass no exit.
+    /// The negotiated segment size. `None` until the channel is open, and segments bypass the exits until
+    /// then.
     segment_bytes_max: Option<u32>,
-    /// What came together with the agreement.
+    /// Input that arrived together with the end of the negotiation.
     early: Bytes,
-    /// The beginning of a segment that the receive exits are to see.
+    /// An incomplete segment, buffered for the receive exits.
     partial: BytesMut,
 }
 
@@ -36,7 +37,7 @@ impl Link {
         Self { exits, pipe, write_stall, traffic, segment_bytes_max: None, early, partial }
     }
 
-    /// It is known which channel this is: its exits start.
+    /// Applies KAINT and starts the channel's exits, once the channel is identified.
     pub(super) async fn serve(
         &mut self,
         server: &ChannelServer,
@@ -48,15 +49,16 @@ impl Link {
         Ok(())
     }
 
-    /// Both ends agree: from here on segments pass the exits.
+    /// Marks the negotiation as complete. Segments pass through the exits from now on.
     pub(super) fn open(&mut self, opened: &mut Opened) {
         self.segment_bytes_max = Some(opened.terms().segment_bytes_max);
         self.early = opened.make_way_for_exits(self.exits.space());
-        // A receiver that waits to try a message again takes nothing, and says that it lives.
+        // A receiver that waits to retry a message reads nothing, but sends heartbeats.
         self.pipe.bear_with_a_peer_that_speaks();
     }
 
-    /// What came next; none at the end. Cancel safe. Of an open channel it is to go through [`Self::received`].
+    /// Returns the next input, or `None` at the end of the stream. Cancel safe. Once the channel is open, the
+    /// caller must pass the input through [`Self::received`].
     pub(super) async fn read(&mut self) -> io::Result<Option<Bytes>> {
         if !self.early.is_empty() {
             return Ok(Some(std::mem::take(&mut self.early)));
@@ -69,12 +71,12 @@ impl Link {
         Ok(Some(bytes))
     }
 
-    /// Returns the bytes of the segment that the receive exits are waiting for.
+    /// Returns the buffered length of the incomplete segment for the receive exits.
     pub(super) fn buffered(&self) -> usize {
         self.partial.len()
     }
 
-    /// What the receive exits make of what was read.
+    /// Runs input through the receive exits.
     pub(super) async fn received(&mut self, bytes: Bytes) -> Result<Bytes, ChannelError> {
         let Some(bytes_max) = self.passes(ExitPoint::Receive) else { return Ok(bytes) };
         self.partial.unsplit(bytes.into());
@@ -82,7 +84,7 @@ impl Link {
         Ok(self.exits.segments(ExitPoint::Receive, segments, bytes_max).await?)
     }
 
-    /// Writes all that a machine has to say, which it says in whole segments.
+    /// Writes all of a state machine's output, which must consist of whole segments.
     pub(super) async fn flush(
         &mut self,
         mut next: impl FnMut() -> Option<Bytes>,
@@ -105,7 +107,7 @@ impl Link {
         Ok(())
     }
 
-    /// What went over it so far.
+    /// Returns the traffic counters.
     pub(super) fn traffic(&self) -> Traffic {
         self.traffic
     }
@@ -114,7 +116,7 @@ impl Link {
         tokio::join!(self.pipe.close(), self.exits.term());
     }
 
-    /// The longest segment, if segments pass exits at this point.
+    /// Returns the maximum segment size, if segments pass through exits at this point.
     fn passes(&self, point: ExitPoint) -> Option<u32> {
         self.segment_bytes_max.filter(|_| self.exits.has(point))
     }

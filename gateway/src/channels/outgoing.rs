@@ -1,5 +1,6 @@
-//! A message of a transmission queue as it goes over a channel: its transmission header as this queue manager writes headers, the
-//! time that is left of its expiry, its data converted if the channel says so, and as the message exits leave it.
+//! Prepares a message from a transmission queue for sending. Re-encodes its transmission header in the native
+//! coding, sets its remaining expiry, converts its data if the channel requires that, and runs the message
+//! exits.
 
 use bytes::{Bytes, BytesMut};
 use mq_channel::message::{AgreedTerms, Partner};
@@ -15,15 +16,15 @@ use qmgr::ChannelLetter;
 use super::Channel;
 use crate::core::{self, LockedBody};
 
-/// A message that cannot go over the channel.
+/// A message that cannot be sent over the channel.
 #[derive(Debug)]
 pub(super) struct Unsendable {
     pub(super) why: String,
-    /// The letter for the dead-letter queue; none if it cannot even be read.
+    /// The dead letter, or `None` if the message is unreadable.
     pub(super) letter: Option<Box<ChannelLetter>>,
 }
 
-/// Each message as it is sent, or why it cannot be.
+/// Returns the bytes to send for each message, or the reason it cannot be sent.
 pub(super) async fn messages(
     channel: &Channel<'_>,
     locked: Vec<LockedBody>,
@@ -58,7 +59,7 @@ pub(super) async fn messages(
     Ok(all.into_iter().map(|read| read.and_then(&mut finish)).collect())
 }
 
-/// Whether the partner will take it: one that it does not would hold up the channel for ever.
+/// Checks that the partner will accept a message. A rejected message would block the channel forever.
 fn check(bytes: &Bytes, before: &Bytes, terms: &AgreedTerms) -> Result<(), (Reason, String)> {
     let (length, length_max) = (bytes.len() - Mqxqh::LENGTH, terms.max_msg_length as usize);
     if length <= length_max && bytes[..Mqxqh::LENGTH] == before[..Mqxqh::LENGTH] {
@@ -68,7 +69,7 @@ fn check(bytes: &Bytes, before: &Bytes, terms: &AgreedTerms) -> Result<(), (Reas
     let md =
         |bytes| header_of(bytes).map(|header| header.msg_desc).map_err(|error| broken(error.to_string()));
     let (md, md_before) = (md(bytes)?, md(before)?);
-    // By this both ends know whether it is in the batch.
+    // With NPMSPEED(FAST), both ends use persistence to decide whether a message is part of the batch.
     if terms.fast && md.persistence != md_before.persistence {
         return Err(broken("persistence can be changed only with NPMSPEED(NORMAL)".to_owned()));
     }
@@ -81,7 +82,7 @@ fn check(bytes: &Bytes, before: &Bytes, terms: &AgreedTerms) -> Result<(), (Reas
     Ok(())
 }
 
-/// A message with its header in our own coding, and the descriptor that says so.
+/// Reads a message and re-encodes its header in the native coding. Returns it with a matching descriptor.
 async fn read(
     locked: LockedBody,
     terms: &AgreedTerms,
@@ -97,7 +98,7 @@ async fn read(
     let mut header = match header {
         Ok(header) if outer.format == FormatName::XMIT_Q_HEADER => header,
         _ => {
-            // Somebody has put it there without a transmission header.
+            // An application put the message without a transmission header.
             let reason = Reason(Feedback::XMIT_Q_MSG_ERROR.0);
             let (queue, q_mgr) =
                 (channel.attributes.name(Attribute::XMITQ).unwrap_or_default().into(), channel.server.q_mgr);
@@ -107,7 +108,8 @@ async fn read(
     };
     let mut data = record.body.slice(Mqxqh::LENGTH..);
     let mut changed = coding != Coding::NATIVE || coding != Coding::of(outer.encoding, outer.ccsid);
-    // An application may have written the header itself. The partner counts by this one, and the batch here by the other.
+    // An application may have written the header itself. The two values must match, because the partner uses
+    // the header's persistence for the batch, and this end uses the outer descriptor's.
     if header.msg_desc.persistence != outer.persistence {
         header.msg_desc.persistence = outer.persistence;
         changed = true;
@@ -139,7 +141,8 @@ fn header_of(bytes: &Bytes) -> Result<Mqxqh, DecodeError> {
     Mqxqh::decode(&mut Reader::new(bytes, Coding::NATIVE))
 }
 
-/// The letter holds the message as it was before the exits, which see it again when it is re-driven.
+/// Builds the error for a refused message. The dead letter holds the message as it was before the exits,
+/// because they run again when it is re-driven.
 fn refused(before: &Bytes, reason: Reason, why: String) -> Unsendable {
     let letter = header_of(before).ok().map(|header| letter(reason, header, before.slice(Mqxqh::LENGTH..)));
     Unsendable { why, letter }
@@ -150,7 +153,7 @@ fn letter(reason: Reason, header: Mqxqh, body: Bytes) -> Box<ChannelLetter> {
     Box::new(ChannelLetter { reason, queue, q_mgr, md, body })
 }
 
-/// The form of the partner's queue manager.
+/// Returns the conversion target: the encoding and CCSID of the partner's queue manager.
 fn wanted(partner: &Partner) -> Wanted {
     Wanted {
         encoding: if partner.order == ByteOrder::Little { Encoding::LITTLE } else { Encoding::BIG },

@@ -1,5 +1,6 @@
-//! The receiving end: messages pass the message exits, go to the core as they come, and are real with their batch. The partner hears
-//! that it is here when it is on disk. A message that its queue refuses is tried again, and all behind it wait.
+//! The receiving end of a channel. Messages pass through the message exits, are sent to the core as they
+//! arrive, and are committed with their batch. A batch is confirmed to the partner once it is durable. A
+//! message that its queue refuses is retried, and later messages wait.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use crate::clock;
 use crate::core::{self, ChannelCommand};
 use crate::net::{Charge, Partial, Sender, Upload};
 
-/// Receives until it is over.
+/// Receives messages until the channel stops.
 pub(super) async fn receive(
     channel: &Channel<'_>,
     opened: Opened,
@@ -42,7 +43,7 @@ pub(super) async fn receive(
         if let Some(code) = outcome.as_ref().err().and_then(ChannelError::status) {
             receiving.end.refused(clock::now().instant, code);
         }
-        // An error says more than that nobody reads of it.
+        // Ignore a failure to send the status, because the original error is more informative.
         let _ = receiving.flush().await;
         outcome
     });
@@ -53,12 +54,12 @@ struct Receiving<'a> {
     channel: &'a Channel<'a>,
     link: &'a mut Link,
     end: ReceivingEnd,
-    /// What the core has not been given: what one read brought.
+    /// The messages from the last read that have not been sent to the core yet.
     messages: Vec<Received>,
-    /// Count the long ones among them against the memory budget.
+    /// The memory charges for the long messages in `messages`.
     charges: Vec<Charge>,
     upload: Upload,
-    /// Messages have come whose batch has not ended.
+    /// Whether messages have arrived whose batch is not confirmed yet.
     in_batch: bool,
     over: bool,
 }
@@ -75,7 +76,7 @@ impl Receiving<'_> {
             let (received, expected) = self.end.partial_input();
             let reads =
                 self.upload.may_read(Partial { received: received + self.link.buffered(), expected }, true);
-            // Heartbeats keep the partner from giving up while the channel waits for memory.
+            // Heartbeats keep the partner from timing out while the channel waits for memory.
             let beat_at =
                 (!reads).then(|| self.end.pause(clock::now().instant, self.channel.server.write_stall / 2));
             self.flush().await?;
@@ -133,7 +134,7 @@ impl Receiving<'_> {
         Ok(())
     }
 
-    /// Takes what has come through the exits and to its queues, in order.
+    /// Runs the received messages through the exits and puts them to their queues, in order.
     async fn deliver(&mut self) -> Result<(), ChannelError> {
         let (received, _charges) = (std::mem::take(&mut self.messages), std::mem::take(&mut self.charges));
         let mut outcomes = self.exits(&received).await?.into_iter();
@@ -147,14 +148,15 @@ impl Receiving<'_> {
                 self.give_up(message, reason, &why).await?;
                 continue;
             }
-            // Where the file cannot be written, the core is given the data, and finds out itself that the disk takes nothing.
+            // If the file cannot be written, pass the data inline. The core then detects the disk failure
+            // itself.
             message.file = core::write_long(self.channel.core, &message.body).await.unwrap_or_default();
             passed.push_back(message);
         }
         self.put(passed).await
     }
 
-    /// Runs the message exits, if there are any. A message that they left unchanged is `None`.
+    /// Runs the message exits, if there are any. The result for an unchanged message is `None`.
     async fn exits(
         &self,
         received: &[Received],
@@ -165,7 +167,8 @@ impl Receiving<'_> {
         let origin = self.channel.origin();
         let wrap = |message: &Received| ExitMessage::wrap(origin.clone(), &message.header, &message.data);
         let wrapped: Vec<_> = received.iter().map(wrap).collect();
-        // While the original is held, an exit that changes the bytes works on a copy at another address.
+        // The original is kept alive, so an exit that changes the bytes must work on a copy at another
+        // address.
         let outcomes = self.link.exits.messages(wrapped.clone()).await?;
         let changed = |(outcome, original): (Result<ExitMessage, _>, &ExitMessage)| {
             outcome
@@ -175,7 +178,7 @@ impl Receiving<'_> {
     }
 
     async fn put(&mut self, mut messages: VecDeque<ChannelMessage>) -> Result<(), ChannelError> {
-        // How often the first of them has failed.
+        // The number of failed attempts for the first message.
         let mut count = 0_u32;
         while !messages.is_empty() {
             let (run, traffic, given) = (self.channel.run, self.link.traffic(), messages.len());
@@ -194,7 +197,7 @@ impl Receiving<'_> {
         Ok(())
     }
 
-    /// Waits for the next try of a message, if it is to have one.
+    /// Waits until a message's next retry. Returns `false` at once if it is not to be retried.
     async fn waited_for(
         &mut self,
         message: &ChannelMessage,
@@ -264,7 +267,7 @@ impl Receiving<'_> {
     }
 }
 
-/// Makes a message what the exits have made of it.
+/// Applies the exits' changes to a message.
 fn adopt(message: &mut ChannelMessage, passed: ExitMessage) -> Result<(), Suppressed> {
     let broken = |error| Suppressed {
         reason: Reason::XQH_ERROR,

@@ -1,12 +1,13 @@
-//! The sending end: batches from the transmission queue to the partner.
+//! The sending end of a channel: sends batches from the transmission queue to the partner.
 //!
 //! ```text
-//!             messages                    no more, or full              it has them
-//!   Next ───────────────> Next (gathers) ─────────────────> confirming ─────────────> Next
+//!             messages                    no more, or full              committed
+//!   Next ───────────────> Next (filling) ─────────────────> confirming ─────────────> Next
 //! ```
 //!
-//! The task always waits for the next messages, or for the partner's word about a batch, never for both. Who does not want to wait
-//! for messages any more says so, and waits for the answer all the same: so none is given that nobody takes.
+//! The task waits either for the next messages or for the partner's response to a batch, never for both. To
+//! stop waiting for messages, it wakes the pending request and still awaits the response, so that no messages
+//! from the core are dropped.
 
 use std::time::{Duration, Instant};
 
@@ -23,12 +24,12 @@ use super::{Channel, ask, outgoing};
 use crate::clock;
 use crate::core::{ChannelCommand, Command, Lane, NextMessages};
 
-/// Bytes that are given to the machine before they are written.
+/// The number of bytes buffered in the state machine above which they are written.
 const UNSENT_BYTES_MAX: usize = 256 * 1024;
 
 type Given = Result<Option<NextMessages>, Reason>;
 
-/// Sends until it is over.
+/// Sends messages until the channel stops.
 pub(super) async fn send(
     channel: &Channel<'_>,
     opened: Opened,
@@ -64,7 +65,7 @@ pub(super) async fn send(
             if let Some(code) = error.status() {
                 sending.end.refuse(clock::now().instant, code);
             }
-            // The error says more than that nobody reads of it.
+            // Ignore a failure to send the status, because the original error is more informative.
             let _ = sending.flush().await;
         }
         outcome
@@ -78,36 +79,37 @@ struct Sending<'a> {
     channel: &'a Channel<'a>,
     link: &'a mut Link,
     end: SendingEnd,
-    /// BATCHINT
+    /// BATCHINT: how long a batch stays open for more messages.
     gathers_for: Duration,
-    /// BATCHHB
+    /// BATCHHB: the silence after which the partner must respond to a heartbeat before confirmation is
+    /// requested.
     check_after: Option<Duration>,
-    /// DISCINT
+    /// DISCINT: the idle time after which the channel closes.
     idle_max: Option<Duration>,
-    /// The next messages are asked for.
+    /// The pending request for the next messages.
     next: Option<oneshot::Receiver<Given>>,
-    /// And not wanted any more.
+    /// Whether the pending request has been cancelled.
     woken: bool,
     batch: Option<Gathering>,
-    /// The partner has a batch, and the core has not been told.
+    /// Whether the partner has committed a batch that has not been reported to the core yet.
     untold: bool,
     leaving: Option<Leaving>,
     quiet_since: Instant,
     over: bool,
 }
 
-/// Messages that the partner has not been asked for.
+/// A batch that is being filled. Its confirmation has not been requested yet.
 #[derive(Debug, Clone, Copy)]
 struct Gathering {
     since: Instant,
-    /// What must be on disk before it is asked.
+    /// The journal position that must be durable before confirmation is requested.
     needs: Position,
 }
 
-/// Why the channel is to end between batches.
+/// The reason the channel will close between batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Leaving {
-    /// Nothing came for DISCINT.
+    /// No message arrived within DISCINT.
     Idle,
     Stopped,
     PartnerCloses,
@@ -152,7 +154,7 @@ impl Sending<'_> {
         }
     }
 
-    /// Nothing is in doubt: messages may go.
+    /// Starts sending, once no batch is in doubt.
     async fn begin(&mut self, standing: Standing) -> Result<(), ChannelError> {
         if let Some(next) = standing.next {
             self.end.reset(clock::now().instant, next);
@@ -210,7 +212,7 @@ impl Sending<'_> {
         }
     }
 
-    /// Between batches.
+    /// Requests the next messages between batches, or closes the channel if it is stopping.
     async fn go_on(&mut self) -> Result<(), ChannelError> {
         if self.leaving.is_none() {
             return self.ask_next().await;
@@ -247,14 +249,16 @@ impl Sending<'_> {
             .collect();
         let locked = messages.into_iter().map(|(locked, _)| locked).collect();
         let messages = outgoing::messages(self.channel, locked, &terms, &self.link.exits).await?;
-        // A receiver may pause for hours, and nobody else shall wait for that. A channel holds one step of a batch at most.
+        // Release the memory permit, because a receiver may pause for hours and must not block other
+        // connections. A channel holds at most one group of messages at a time.
         drop(share);
         for ((id, in_batch), message) in places.into_iter().zip(messages) {
             let data = match message {
                 Ok(data) => data,
                 Err(unsendable) => {
                     let aside = self.set_aside(id, unsendable).await?;
-                    // Until that is on disk the note of the batch names it, and the partner's consent would kill it.
+                    // Until the removal is durable, the stored batch record still lists this message, so the
+                    // partner's commit would delete it.
                     needs = if in_batch { aside } else { needs };
                     continue;
                 }
@@ -278,7 +282,8 @@ impl Sending<'_> {
         self.flush().await
     }
 
-    /// A message that cannot be sent is disposed of here, or stays where it is if it cannot be read. Says where that is written.
+    /// Disposes of a message that cannot be sent, or leaves it on its queue if it is unreadable. Returns the
+    /// journal position of that change.
     async fn set_aside(
         &self,
         id: store::Id,
@@ -304,7 +309,7 @@ impl Sending<'_> {
         Ok(needs)
     }
 
-    /// Asks the partner for the batch, when what it may have of it is on disk here.
+    /// Requests confirmation of the batch from the partner, once the local record of the batch is durable.
     async fn confirm(&mut self) -> Result<(), ChannelError> {
         let Some(batch) = self.batch.take() else { return Ok(()) };
         let durable = self.channel.core.durable(Some(batch.needs)).await;
@@ -314,7 +319,7 @@ impl Sending<'_> {
         self.flush().await
     }
 
-    /// When a batch has gathered for BATCHINT, and when the channel was idle for DISCINT.
+    /// Returns the BATCHINT deadline of the open batch, or the DISCINT deadline if there is no batch.
     fn waits_until(&self) -> Option<Instant> {
         if self.next.is_none() || self.woken {
             return None;
@@ -343,7 +348,7 @@ impl Sending<'_> {
     }
 }
 
-/// The next messages, once they are there; none if the core is gone. Cancel safe.
+/// Waits for the requested messages. Returns `None` if the core has stopped. Cancel safe.
 async fn given(next: &mut Option<oneshot::Receiver<Given>>) -> Option<Given> {
     match next {
         Some(next) => next.await.ok(),

@@ -1,4 +1,4 @@
-//! Starts and stops channels as the queue manager asks for it.
+//! The task that starts and stops channels at the queue manager's request.
 
 use std::sync::Arc;
 
@@ -28,7 +28,8 @@ impl Starter {
                 core = self.server.core.newest() => core,
             };
             let Ok(core) = core else { return };
-            // Each queue manager anew: after a recovery what ran is started again.
+            // Register with each new generation of the core, which restarts the channels that ran before the
+            // recovery.
             let serve = Command::MessageChannel(ChannelCommand::Serve);
             if core.send(Lane::Control, serve).await.is_err() {
                 continue;
@@ -69,7 +70,7 @@ impl Starter {
                             MqscResult { outcome, ..result }
                         }
                     };
-                    // Whoever asked may be gone.
+                    // Ignore the error, because the requester may have disconnected.
                     drop(answer.send(result));
                 });
             }

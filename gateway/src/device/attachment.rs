@@ -1,4 +1,5 @@
-//! What every device protocol shares: admission, login, the wait for durability, and reading bodies within the budgets.
+//! Logic shared by all device protocols: admission, login, waiting for durability, and reading bodies within
+//! the budgets.
 
 use std::io;
 use std::net::SocketAddr;
@@ -22,16 +23,16 @@ use crate::core::{
 };
 use crate::net::UploadError;
 
-/// When a device whose next message cannot be read may come again.
+/// The retry delay for a device whose next message is unreadable.
 const DAMAGED_RETRY_MS: u32 = 60_000;
-/// When a device whose put found no memory should repeat it.
+/// The retry delay for a put that did not fit in the memory budget.
 const NO_MEMORY_RETRY_MS: u32 = 2_000;
-/// Bytes of messages that are written together.
+/// The number of message bytes at which buffered output is written.
 pub(super) const GATHER_BYTES_MAX: usize = 256 * 1024;
-/// With more bytes of puts waiting, nothing is read.
+/// The size of a connection's queued puts above which its reads are paused.
 pub(super) const WAITING_BYTES_MAX: usize = 1024 * 1024;
 
-/// Why a device is turned away. Each protocol has its own way to say it.
+/// The reason a device is refused. Each protocol encodes it in its own way.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{text}")]
 pub(super) struct Refusal {
@@ -65,7 +66,7 @@ impl From<UploadError> for Refusal {
     }
 }
 
-/// Why a connection ends, whatever its protocol.
+/// The protocol-independent reasons for closing a connection.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
     #[error("socket error: {0}")]
@@ -84,7 +85,7 @@ pub(super) enum Failure {
     Refused(#[from] Refusal),
 }
 
-/// What the transport knows of the other end.
+/// The remote address and client certificate of a connection.
 #[derive(Debug, Clone)]
 pub(super) struct Origin {
     pub(super) address: SocketAddr,
@@ -92,7 +93,7 @@ pub(super) struct Origin {
 }
 
 impl Origin {
-    /// Returns who calls, if that caller claims this id.
+    /// Returns the transport-level identity of a client that logs in as `id`.
     pub(super) fn caller(&self, server: &DeviceServer, id: DeviceId) -> Result<Caller, Refusal> {
         let address = Some(self.address.ip());
         let Some(certificate) = &self.certificate else { return Ok(Caller { address, certified: None }) };
@@ -106,9 +107,9 @@ impl Origin {
     }
 }
 
-/// A protocol's output.
+/// The buffered output of a device protocol.
 pub(super) trait Outlet {
-    /// Writes what has been gathered.
+    /// Writes the buffered output.
     async fn flush(&mut self) -> io::Result<()>;
 }
 
@@ -117,11 +118,12 @@ pub(super) struct Attachment<'a> {
     pub(super) server: &'a DeviceServer,
     pub(super) core: &'a CoreHandle,
     pub(super) conn: ConnId,
-    /// The core never waits for a connection. What waits here is bounded by the windows of the device's requests.
+    /// Responses from the core. Unbounded, because the core never waits for a connection. The windows of the
+    /// device's requests limit its length.
     pub(super) answers: mpsc::UnboundedReceiver<Box<ToDevice>>,
     pub(super) backlog: Backlog<'a>,
     pub(super) flow: Flow<'a>,
-    /// Budget for the bodies that were read and are not with the socket yet.
+    /// Memory permits for bodies that have been read but not yet written to the socket.
     pub(super) shares: Vec<Share>,
     farewell: Farewell,
 }
@@ -135,7 +137,7 @@ impl<'a> Attachment<'a> {
         Ok(Self { server, core, conn, answers, backlog, flow, shares: Vec::new(), farewell })
     }
 
-    /// Gives back its part of what connections share, and tells the core.
+    /// Releases the connection's share of the rate and memory budgets, and notifies the core.
     pub(super) async fn close(self) {
         drop((self.backlog, self.flow, self.shares));
         self.farewell.say().await;
@@ -160,7 +162,8 @@ impl<'a> Attachment<'a> {
             .await?)
     }
 
-    /// Logs in and opens a hosted session. The device must learn nothing of it before the returned position is durable.
+    /// Logs in and opens a hosted session. The result must not be sent to the device until the returned
+    /// position is durable.
     pub(super) async fn join(
         &mut self,
         (id, token, caller): (DeviceId, &[u8], Caller),
@@ -183,17 +186,17 @@ impl<'a> Attachment<'a> {
         }
     }
 
-    /// Sends a command about the hosted session.
+    /// Sends a command for the hosted session to the core.
     pub(super) async fn tell(&mut self, command: HostedCommand) -> Result<(), Stopped> {
         self.core.send(Lane::Complete, Command::Hosted(command)).await
     }
 
-    /// Returns when the core has applied this connection's commands.
+    /// Waits until the core has applied this connection's commands.
     pub(super) async fn barrier(&mut self) -> Result<(), Stopped> {
         self.core.ask(Lane::Complete, |answer| Command::Hosted(HostedCommand::Barrier { answer })).await
     }
 
-    /// Returns when what an answer depends on is on disk.
+    /// Waits until the journal position that a response depends on is durable.
     pub(super) async fn durable(&mut self, needs: Option<Position>) -> Result<(), Failure> {
         self.core.durable(needs).await.map_err(|_| Failure::NotDurable)
     }
@@ -216,7 +219,8 @@ impl<'a> Attachment<'a> {
         }
     }
 
-    /// A message cannot be read. It stays in doubt, and those behind it wait until an operator has looked.
+    /// Reports an unreadable message. It stays in doubt, and blocks the device's later messages until an
+    /// operator intervenes.
     pub(super) async fn damaged(&mut self, uid: Uid, error: String) -> Failure {
         let what = format!("message {uid} for a device: {error}");
         if let Err(stopped) = self.core.send(Lane::Control, Command::Damaged { id: uid.id, what }).await {
@@ -226,7 +230,7 @@ impl<'a> Attachment<'a> {
         Refusal::new(ErrorCode::LATER, DAMAGED_RETRY_MS, text).into()
     }
 
-    /// Writes what was gathered and frees its shares of the budget. A connection holds none while it waits.
+    /// Writes the buffered output and releases its memory permits, so that a waiting connection holds none.
     pub(super) async fn flush(&mut self, outlet: &mut impl Outlet) -> io::Result<()> {
         outlet.flush().await?;
         self.shares = Vec::new();
@@ -234,10 +238,10 @@ impl<'a> Attachment<'a> {
     }
 }
 
-/// Puts that are with the exits or on their way to the core. Those behind them wait, so that order holds.
+/// The puts that are running through the exits or being sent to the core. Later puts wait, to preserve order.
 pub(super) type Work<'a> = Option<Pin<Box<dyn Future<Output = Result<(), Stopped>> + Send + 'a>>>;
 
-/// Returns when the work, if there is any, is done. Cancel safe.
+/// Waits for the puts in progress to finish. Stays pending if there are none. Cancel safe.
 pub(super) async fn worked(work: &mut Work<'_>) -> Result<(), Stopped> {
     let Some(running) = work else { return std::future::pending().await };
     let outcome = running.await;

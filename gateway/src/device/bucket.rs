@@ -1,14 +1,14 @@
-//! A token bucket, kept as the time at which it is full again (GCRA). Who takes more than is there is told how long to
-//! wait, so those who share a bucket are served in the order in which they came.
+//! A token bucket, stored as the time at which it is full again (GCRA). A caller that takes more tokens than
+//! are available gets a delay, so callers that share a bucket are served in arrival order.
 
 use std::time::{Duration, Instant};
 
-/// A bucket holds the tokens of so much time.
+/// The bucket's capacity, as the time needed to refill it.
 const BURST: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Bucket {
-    /// 0 is no limit.
+    /// The refill rate, or 0 for no limit.
     per_second: u64,
     full_at: Option<Instant>,
 }
@@ -18,7 +18,7 @@ impl Bucket {
         Self { per_second, full_at: None }
     }
 
-    /// Takes tokens; how long it is until they are there.
+    /// Takes `tokens`, and returns the delay until they are available.
     pub(super) fn take(&mut self, now: Instant, tokens: u64) -> Duration {
         let Some(nanos) = tokens.saturating_mul(1_000_000_000).checked_div(self.per_second) else {
             return Duration::ZERO;
@@ -28,7 +28,7 @@ impl Bucket {
         (full_at - now).saturating_sub(BURST)
     }
 
-    /// Takes a token unless that means a longer wait than this.
+    /// Takes one token and returns its delay, unless the delay would exceed `patience`.
     pub(super) fn take_within(&mut self, now: Instant, patience: Duration) -> Option<Duration> {
         let mut after = *self;
         Some(after.take(now, 1)).filter(|wait| *wait <= patience).inspect(|_| *self = after)

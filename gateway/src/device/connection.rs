@@ -1,5 +1,5 @@
-//! The task that serves one connection in the native protocol. It drives the protocol state machine, sends requests and
-//! confirms to the core, and runs puts through the exits.
+//! The task that serves one connection in the native protocol. It drives the protocol state machine, sends
+//! requests and confirms to the core, and runs puts through the exits.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,7 +25,7 @@ use crate::core::{Command, DeviceLogin, HostedCommand, Lane, Stopped, ToDevice};
 use crate::net::{Accepted, Partial, Pipe, Sender, Upload};
 use crate::telemetry;
 
-/// Why a connection ended other than in order.
+/// The reason a connection closed abnormally.
 #[derive(Debug, thiserror::Error)]
 enum Ended {
     #[error("{0}")]
@@ -46,9 +46,9 @@ impl<T: Into<Failure>> From<T> for Ended {
     }
 }
 
-/// Serves one device until it ends.
+/// Serves one device connection until it closes.
 pub(super) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
-    // Who comes while the store recovers waits. A core that has ended serves nobody.
+    // Wait for store recovery. If the core has stopped, close the connection.
     let Ok(core) = server.core.newest().await.map(Arc::new) else { return };
     let conn = ConnId(core.conn().0);
     let span = telemetry::device_connection(conn, accepted.peer);
@@ -89,14 +89,15 @@ pub(super) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
             Ok(()) | Err(Ended::Failure(Failure::Stopped(_) | Failure::Closed)) => tracing::debug!("ended"),
             Err(Ended::Peer(mut link)) => {
                 drop(counted);
-                // Boxed, so that the tasks of devices are no larger for it.
+                // Boxed, so that this future does not enlarge the task of every device.
                 let rounds = Box::pin(mover::serve(&core, &server.incoming, &mut link, &mut pipe));
                 if let Some(Err(why)) = server.quiesce.run_until_cancelled(rounds).await {
                     tracing::warn!(peer = %link.peer, "peer gateway link closed: {why:#}");
                 }
                 return;
             }
-            // There may be thousands, and the descriptor is needed now.
+            // Close at once and log at debug level, because the descriptor is needed now and there may be
+            // thousands of evictions.
             Err(Ended::Failure(why @ Failure::Evicted)) => return tracing::debug!(%why, "connection closed"),
             Err(_) if pipe.wanted_tls() => {
                 tracing::info!("refused: the caller uses TLS, but [devices] lacks tls = true");
@@ -116,7 +117,7 @@ struct Wire {
     pipe: Pipe,
     machine: DeviceConnection,
     write_stall: Duration,
-    /// From WELCOME on.
+    /// The key for multi-part puts. Set when WELCOME is sent.
     uploader: Option<Uploader>,
 }
 
@@ -131,27 +132,28 @@ struct Connection<'a> {
     attachment: Attachment<'a>,
     wire: Wire,
     work: Work<'a>,
-    /// Bounded: with more than the credit here nothing is read.
+    /// Puts queued for the exits. Reads are paused while there are more than the put credit.
     waiting: Vec<Submission>,
-    /// The last put that was answered found no room: the next one goes alone, before exits look at those behind it.
+    /// Whether the last put got BUSY. If so, the next put is submitted alone, before the exits process later
+    /// ones.
     held: bool,
-    /// Until HELLO.
+    /// The entry among the pending logins, held until HELLO.
     waiter: Option<Waiter<'a>>,
     origin: Option<Origin>,
-    /// From HELLO on.
+    /// The device's name, known after HELLO.
     device: Option<DeviceName>,
-    /// It has asked too much: nothing is read before.
+    /// The time until which reads are paused, because the device exceeded its request rate.
     paused_until: Option<Instant>,
     pong_at: Option<Instant>,
-    /// The messages that were sent on this connection and that the device has not answered, with their deliveries.
+    /// The messages sent on this connection that the device has not settled, with their delivery counts.
     unsettled: BTreeMap<Uid, u8>,
     upload: Upload,
-    /// The put that is arriving in parts.
+    /// The progress of the multi-part put being received.
     parts: Partial,
 }
 
 impl<'a> Connection<'a> {
-    /// Gives back the rest of what it has of what connections share.
+    /// Records any interrupted multi-part put, and releases the upload's memory budget.
     fn into_parts(self) -> (Pipe, Attachment<'a>) {
         if let Some(uploader) = self.wire.uploader.filter(|_| self.parts.received > 0) {
             self.server.parts.interrupt(uploader, self.parts.received);
@@ -162,7 +164,7 @@ impl<'a> Connection<'a> {
     async fn run(&mut self) -> Result<(), Ended> {
         let outcome = self.converse().await;
         if let Err(Ended::Failure(Failure::Refused(refusal))) = &outcome {
-            // Behind the messages that were read before.
+            // The error is sent after the messages that are already buffered.
             self.wire.machine.send(RequestId(0), &refusal.to_frame());
             self.flush().await?;
         }
@@ -171,7 +173,7 @@ impl<'a> Connection<'a> {
 
     async fn converse(&mut self) -> Result<(), Ended> {
         let mut quiesced = false;
-        // Made once: each new wait takes a lock that all connections share.
+        // Create these futures once, because each new wait takes a lock that all connections share.
         let mut stop = std::pin::pin!(self.server.stop.cancelled());
         let mut quiesce = std::pin::pin!(self.server.quiesce.cancelled());
         let mut alarm = clock::Alarm::new();
@@ -196,7 +198,8 @@ impl<'a> Connection<'a> {
                 biased;
                 () = &mut stop => return Err(Stopped.into()),
                 () = &mut quiesce, if !quiesced => {
-                    // The device hears it behind all that it was promised so far, and comes back by itself.
+                    // The error is sent after all responses buffered so far. The device then reconnects
+                    // automatically.
                     quiesced = true;
                     self.wire.machine.send(RequestId(0), &Refusal::stopping().to_frame());
                     self.wire.machine.close();
@@ -239,8 +242,9 @@ impl<'a> Connection<'a> {
         (!self.attachment.backlog.is_empty()).then(|| *self.pong_at.get_or_insert(now + heartbeat))
     }
 
-    /// Counts a failed delivery if the device read its only message and then closed the socket. Several messages become
-    /// suspects once that has happened repeatedly.
+    /// Handles a socket that the device closed. Counts a failed delivery if the device had read its only
+    /// in-flight message. With several in flight, reports the repeatedly delivered ones as suspected poison
+    /// messages.
     async fn closed(&mut self, failure: Failure) -> Result<(), Ended> {
         let Some(device) = self.device else { return Err(failure.into()) };
         if self.unsettled.len() > 1 {
@@ -258,7 +262,7 @@ impl<'a> Connection<'a> {
 
     /// Counts the buffered input, and returns whether more may be read now.
     fn may_read(&mut self) -> bool {
-        // More than the credit is refused by the area, once it sees them: until then nothing more is read.
+        // The device store refuses puts beyond the credit once it receives them. Until then, pause reads.
         let bytes: usize = self.waiting.iter().map(|waiting| waiting.put.payload.len()).sum();
         let is_full =
             self.waiting.len() > self.server.limits.put_credit as usize || bytes > WAITING_BYTES_MAX;
@@ -295,11 +299,11 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// Does what a request needs here; gives it back if it goes to the core now.
+    /// Handles the connection's part of a request. Returns the frame if it must be sent to the core now.
     async fn sort(&mut self, request: RequestId, mut frame: Frame) -> Result<Option<Frame>, Ended> {
         let now = clock::now().instant;
         match frame {
-            // Boxed, so that the task keeps no room for it.
+            // Boxed to keep the task small.
             Frame::Hello(hello) => return Box::pin(self.hello(request, hello)).await.map(|()| None),
             Frame::Peer { gateway, .. } => {
                 let proof = Box::pin(Link::answer(
@@ -347,14 +351,15 @@ impl<'a> Connection<'a> {
         Ok(Some(frame))
     }
 
-    /// Says the last word.
+    /// Sends a final error frame, and returns the reason for closing.
     async fn refuse(&mut self, request: RequestId, error: &Frame) -> Ended {
         self.wire.machine.send(request, error);
         let code = if let Frame::Error { code, .. } = error { *code } else { ErrorCode::PROTOCOL };
         self.flush().await.err().unwrap_or(Ended::Refused(code))
     }
 
-    /// What this side learns from a frame for the device, and adds to it.
+    /// Updates the connection's state from an outgoing frame, and fills in the frame's connection-level
+    /// fields.
     fn note(&mut self, frame: &mut Frame) {
         match frame {
             Frame::PutAnswer(_, PutOutcome::Busy(ms)) => {
@@ -381,7 +386,7 @@ impl<'a> Connection<'a> {
             let (request, frame) = match event {
                 DeviceEvent::Request { request, frame } => (request, frame),
                 DeviceEvent::Ended(reason) => {
-                    // The machine has a last word for the device.
+                    // Send the final frame that the state machine has queued.
                     self.flush().await?;
                     return Err(reason.into());
                 }
@@ -404,7 +409,7 @@ impl<'a> Connection<'a> {
         Ok(self.attachment.flush(&mut self.wire).await?)
     }
 
-    /// Sends the answers that are ready, each when it is durable.
+    /// Sends the responses that are ready, each once it is durable.
     async fn answer(&mut self, answer: Box<ToDevice>) -> Result<(), Ended> {
         let begun = clock::now().instant;
         let mut next = Some(answer);
@@ -418,7 +423,7 @@ impl<'a> Connection<'a> {
                 }
                 ToDevice::Message { needs, request, head, body, bytes } => {
                     let record = self.attachment.read(needs, head.uid, body).await?;
-                    // A repeat may cross the device's confirm.
+                    // Do not track resent messages, because a resend may cross the device's confirm.
                     self.unsettled.extend((request != RequestId(0)).then_some((head.uid, head.deliveries)));
                     self.wire.machine.send_message(request, head, record.envelope, record.body);
                     bytes_gathered += bytes as usize;
@@ -429,7 +434,7 @@ impl<'a> Connection<'a> {
                     return Err(Ended::Refused(why));
                 }
             }
-            // A window goes out in few writes.
+            // Coalesce a window of messages into few writes.
             let gathers = bytes_gathered < GATHER_BYTES_MAX && clock::now().instant < begun + SLOW;
             next = if gathers { self.attachment.try_next_answer() } else { None };
         }
@@ -442,9 +447,10 @@ impl<'a> Connection<'a> {
     }
 }
 
-/// The delivery from which a message that is in flight when the device closes its socket becomes a suspect.
+/// The delivery count from which a message is a suspected poison message, if it is in flight when the device
+/// closes its socket.
 const SUSPECT_DELIVERIES: u8 = 3;
-/// A link is slow if what is written together takes this long.
+/// The time for one coalesced write from which a link counts as slow.
 const SLOW: Duration = Duration::from_secs(1);
 
 async fn evicted(waiter: &mut Option<Waiter<'_>>) {

@@ -1,6 +1,7 @@
 //! The HTTP listener for devices (http.md), which also upgrades `/mqtt` to WebSocket.
 //!
-//! `routes` turns requests into calls of a device's `session`, a task that all of the device's requests share.
+//! `routes` turns requests into calls to a device's `session`, a task that all of the device's requests
+//! share.
 
 mod routes;
 mod session;
@@ -25,18 +26,19 @@ use crate::core::{Command, HostedCommand, Lane};
 use crate::net::{Accepted, Receipt};
 use crate::telemetry;
 
-/// The limits on a request's head.
+/// The limits on a request's header count and header size.
 const HEADERS_MAX: usize = 32;
 const HEAD_BYTES_MAX: usize = 16 << 10;
 
 const NEEDS_TLS: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n{\"error\":\"this port requires TLS; use https\"}";
 
-/// What a request knows of its connection.
+/// The connection state that is attached to each request.
 #[derive(Debug, Clone)]
 struct Connection {
     origin: Origin,
-    /// Cancelled by the first request with valid credentials, which takes the socket out of the lobby.
+    /// Cancelled by the first request with valid credentials, which removes the socket from the pending
+    /// logins.
     logged_in: CancellationToken,
     receipt: Receipt,
     /// The message in the last response, if it had been delivered before.
@@ -44,23 +46,25 @@ struct Connection {
 }
 
 impl Connection {
-    /// Records the repeated message that a response carries, and returns that of the previous one.
+    /// Records the redelivered message in the current response, and returns the one from the previous
+    /// response.
     fn replace_repeated(&self, message: Option<(DeviceName, Uid)>) -> Option<(DeviceName, Uid)> {
         self.receipt.request(message.is_some());
         std::mem::replace(&mut self.repeated.lock().unwrap_or_else(PoisonError::into_inner), message)
     }
 
-    /// Reports that the client has read the last response. That counts as a failed delivery unless it settles the message.
+    /// Reports that the client has read the last response. A redelivered message in it counts as a failed
+    /// delivery unless the client has settled it.
     async fn response_was_read(&self, server: &DeviceServer) {
         if let Some((device, uid)) = self.replace_repeated(None) {
             let failed = Command::Hosted(HostedCommand::FailedDelivery { device, uid });
-            // A core that has stopped counts nothing.
+            // Ignore the error: if the core has stopped, there is no count to update.
             let _ = server.core.connection().send(Lane::Control, failed).await;
         }
     }
 }
 
-/// Serves one socket.
+/// Serves one HTTP connection.
 pub(super) async fn serve(server: Arc<DeviceServer>, router: Router, accepted: Accepted) {
     let conn = ConnId(server.core.connection().conn().0);
     let span = telemetry::device_connection(conn, accepted.peer);

@@ -1,5 +1,5 @@
-//! Sockets that have not said who they are. They count against no limit of devices, and when there are too many the oldest
-//! is closed: a device says HELLO at once, so sockets that say nothing cannot keep it out.
+//! Sockets that have not logged in yet. They do not count against the device limit, and the oldest is closed
+//! when there are too many. A real device sends HELLO at once, so idle sockets cannot lock it out.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -7,17 +7,17 @@ use std::sync::{Mutex, PoisonError};
 use mqe::ConnId;
 use tokio::sync::oneshot;
 
-/// So many may wait however few devices there may be.
+/// The minimum capacity, however low the device limit is.
 const WAITING_MIN: usize = 256;
 
 #[derive(Debug)]
 pub(super) struct Lobby {
-    /// The numbers of connections grow, so the first is the oldest.
+    /// The pending sockets. Connection ids increase, so the first entry is the oldest.
     waiting: Mutex<BTreeMap<ConnId, oneshot::Sender<()>>>,
     waiting_max: usize,
 }
 
-/// A place in the lobby, until it is dropped.
+/// A socket's entry in [`Lobby`], removed on drop.
 #[derive(Debug)]
 pub(super) struct Waiter<'a> {
     lobby: &'a Lobby,
@@ -26,17 +26,17 @@ pub(super) struct Waiter<'a> {
 }
 
 impl Lobby {
-    /// For a fleet of so many, which may all come at once.
+    /// Creates a set that is large enough for `connections_max` devices to connect at once.
     pub(super) fn new(connections_max: u32) -> Self {
         Self { waiting: Mutex::default(), waiting_max: WAITING_MIN.max(connections_max as usize) }
     }
 
-    /// The number of sockets in the lobby.
+    /// Returns the number of sockets that have not logged in.
     pub(super) fn len(&self) -> u64 {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner).len() as u64
     }
 
-    /// Adds an accepted socket. If descriptors are `short`, it replaces the oldest one.
+    /// Adds an accepted socket. Evicts the oldest one if the set is full, or if file descriptors are `short`.
     pub(super) fn enter(&self, conn: ConnId, short: bool) -> Waiter<'_> {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         if waiting.len() >= self.waiting_max || short {
@@ -49,9 +49,9 @@ impl Lobby {
 }
 
 impl Waiter<'_> {
-    /// Returns when its place was needed. Cancel safe.
+    /// Waits until this socket is evicted. Cancel safe.
     pub(super) async fn evicted(&mut self) {
-        // Nothing is ever sent: the sender is dropped.
+        // Eviction is signalled by dropping the sender.
         let _ = (&mut self.evicted).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Maps what MQTT properties and HTTP headers say about a message to the MQ descriptor and properties, and back.
+//! Converts between a message's MQTT properties or HTTP headers and its MQ descriptor and properties.
 
 use std::collections::BTreeMap;
 
@@ -15,17 +15,18 @@ use crate::settings::QueueAddress;
 
 /// The MQ property with the content type.
 const CONTENT_TYPE: &str = "_mqtt_content_type";
-/// The MQ property with the properties whose names are repeated or not valid in MQ, as a JSON array of pairs.
+/// The MQ property that holds, as a JSON array of pairs, the properties whose names are duplicated or invalid
+/// in MQ.
 const OTHERS: &str = "_mqtt_user";
 
-/// Everything about a message but its destination and payload.
+/// All of a message's attributes except its destination and payload.
 #[derive(Debug, Default)]
 pub(super) struct Metadata {
     /// Whether the payload is UTF-8 text.
     pub(super) is_text: bool,
     pub(super) content_type: Option<String>,
     pub(super) expiry_s: Option<u32>,
-    /// Without a queue manager, it is a queue of the sending device.
+    /// The reply queue. Without a queue manager, it is a queue of the sending device.
     pub(super) reply_to: Option<QueueAddress>,
     /// In a request to a device, the CorrelId that the reply must have.
     pub(super) correl_id: Option<CorrelId>,
@@ -69,7 +70,8 @@ impl Metadata {
                 "mq-message-id" => {
                     md.msg_id = MsgId::from_hex(value).ok_or_else(|| invalid("48 hexadecimal digits"))?;
                 }
-                // It comes back with the properties of a message that a device forwards.
+                // Ignored, because a device that forwards a message sends its uid back with the other
+                // properties.
                 "mq-uid" => {}
                 _ => return Err(format!("{name:.40?} is not a descriptor field that a device can set")),
             }
@@ -88,7 +90,7 @@ impl Metadata {
         Ok(message)
     }
 
-    /// Describes a message for a device, and returns its payload. Text is converted to UTF-8.
+    /// Returns the metadata and payload to send to a device. Text is converted to UTF-8.
     pub(super) fn of(message: &DeviceMessage, head: &MessageHead) -> (Self, Bytes) {
         let md = &message.descriptor;
         let text = utf8_payload(message);
@@ -133,7 +135,7 @@ pub(super) fn set_property(message: &mut DeviceMessage, name: &str, value: Value
     message.properties.set(name, value).map_err(|error| error.to_string())
 }
 
-/// Returns the put of a message, which has no sequence number yet.
+/// Builds a put for `message`, without a sequence number.
 pub(super) fn to_put(to: QueueAddress, message: DeviceMessage) -> Result<Put, String> {
     let envelope = message.envelope();
     if envelope.len() > ENVELOPE_BYTES_MAX {
@@ -148,8 +150,8 @@ pub(super) fn to_put(to: QueueAddress, message: DeviceMessage) -> Result<Put, St
     })
 }
 
-/// Whether the name is valid in the `usr` folder. A dot would let a device write to other folders, and the prefix
-/// would let it forge the gateway's own properties.
+/// Returns `true` if the name is valid in the `usr` folder. A dot would let a device write to other folders,
+/// and the `_mqtt_` prefix would let it forge the gateway's own properties.
 fn is_plain_name(name: &str) -> bool {
     !name.contains('.')
         && !name.starts_with("_mqtt_")

@@ -1,5 +1,6 @@
-//! The tasks of links between gateways: one for each peer that carries rounds there, and one for each link that brings them.
-//! They know nothing of moves but that nothing leaves before it is durable.
+//! The tasks for links between gateways: one per peer that sends rounds of requests, and one per incoming
+//! link that serves them. The only rule of device moves that they enforce is that nothing is sent before it
+//! is durable.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,14 +16,15 @@ use crate::core::{self, Command, CoreHandle, Lane, PeerCommand, Stopped};
 use crate::net::{IncomingBudget, Pipe, Sender};
 use crate::{clock, system};
 
-/// The waits between tries to reach a gateway. A frozen device waits too, so they stay short.
+/// The bounds of the backoff between attempts to connect to a peer. They are short, because a device that is
+/// frozen for a move waits too.
 const RETRY_FIRST: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
-/// Calls the peer whenever there is something to say, until the service stops.
+/// Connects to the peer whenever there are requests for it, until the service stops.
 pub(super) async fn run(server: Arc<DeviceServer>, mut peer: Peer) {
     let work = async {
-        // Each recovery of the journal is a new core.
+        // Each journal recovery starts a new generation of the core.
         while let Ok(core) = server.core.newest().await {
             let Err(Stopped) = keep_linked(&server, &core, &mut peer).await;
             clock::until(Some(clock::now().instant + RETRY_FIRST)).await;
@@ -31,7 +33,7 @@ pub(super) async fn run(server: Arc<DeviceServer>, mut peer: Peer) {
     server.quiesce.run_until_cancelled(work).await;
 }
 
-/// Answers the rounds of a gateway that has called.
+/// Serves the rounds of requests on an incoming link.
 pub(super) async fn serve(
     core: &CoreHandle,
     budget: &IncomingBudget,
@@ -39,7 +41,8 @@ pub(super) async fn serve(
     pipe: &mut Pipe,
 ) -> anyhow::Result<()> {
     let (peer, conn) = (link.peer, ConnId(core.conn().0));
-    // Some answers need no write, and a node that was replaced would give them from an old state.
+    // Confirm the lease, because some responses need no write, and a replaced node would serve them from
+    // stale state.
     core.confirm_lease().await?;
     let mut upload = budget.upload(Sender::Server);
     while let Some(bytes) = link.receive_within(pipe, Some(&mut upload)).await? {
@@ -80,7 +83,7 @@ async fn keep_linked(
         has_work(core, peer).await?;
         let ended = carry(server, core, peer, &mut retry).await;
         let trouble = ended.err().map(|error| format!("{error:#}"));
-        // Once for each outage; status goes on saying it.
+        // Log once per outage. Status keeps reporting the error.
         if let Some(trouble) = trouble.as_ref().filter(|_| retry == RETRY_FIRST) {
             tracing::warn!(peer = %peer.name, trouble, "device moves and forwarding are suspended");
         }
@@ -94,7 +97,7 @@ async fn has_work(core: &CoreHandle, peer: &Peer) -> Result<(), Stopped> {
     core.ask(Lane::Complete, |answer| Command::Peer(PeerCommand::Wait { peer: peer.name, answer })).await
 }
 
-/// One link, until it fails or has been idle for a while.
+/// Opens one link and uses it until it fails or has been idle for a while.
 async fn carry(
     server: &DeviceServer,
     core: &CoreHandle,
@@ -103,12 +106,13 @@ async fn carry(
 ) -> anyhow::Result<()> {
     let tls = peer.uses_tls.then(|| server.certificates.outbound()).transpose()?;
     let linked = Link::call(server.names.gateway, peer, tls.as_ref(), server.handshake_timeout).await?;
-    // The peer follows the newest link, which must not be that of a node that was replaced.
+    // The peer uses only the newest link, so a replaced node must not send on one.
     core.confirm_lease().await?;
     let ended = send_rounds(core, peer, linked, retry).await;
     let ended = ended.with_context(|| format!("the link to {} failed", peer.addresses[0]));
     if ended.is_err() {
-        // Its standby may have taken over, and a frozen node would hold up the next call.
+        // Try the next address first, because the peer's standby may have taken over and a hung node would
+        // delay the next attempt.
         peer.addresses.rotate_left(1);
     }
     ended
@@ -121,7 +125,7 @@ async fn send_rounds(
     retry: &mut Duration,
 ) -> anyhow::Result<()> {
     let mut used = clock::now().instant;
-    // Before the other end takes it for dead.
+    // Close an idle link before the peer times it out.
     while let Ok(woken) = tokio::time::timeout_at((used + PATIENCE / 2).into(), has_work(core, peer)).await {
         woken?;
         let next = |answer| Command::Peer(PeerCommand::Next { peer: peer.name, answer });
@@ -133,7 +137,7 @@ async fn send_rounds(
             for (device, request) in round {
                 match request.try_map(read) {
                     Ok(request) => requests.push((device, request)),
-                    // It holds up its own device, and no other.
+                    // An unreadable message blocks only its own device.
                     Err(error) => {
                         unread.push((device, Answer::Refused(format!("cannot read a message: {error}"))));
                     }

@@ -1,7 +1,8 @@
 //! MQTT 3.1.1 and 5 for devices, over TCP, TLS and WebSocket (mqtt.md).
 //!
-//! This file opens and closes a connection. `session` runs it, with `inbound` for the device's publications and
-//! `flights` for its deliveries; `topics` and `publish` map them to MQ; `wire` reads and writes packets.
+//! This file opens and closes a connection, and `session` runs it. `inbound` handles the device's
+//! publications, and `flights` tracks deliveries to it. `topics` and `publish` map both to MQ. `wire` reads
+//! and writes packets.
 
 mod flights;
 mod inbound;
@@ -44,10 +45,10 @@ use topics::Topics;
 use websocket::WebSocketError;
 use wire::Wire;
 
-/// Messages in flight to a 3.1.1 client, which cannot state its own limit.
+/// The maximum number of messages in flight to a 3.1.1 client, which cannot state its own limit.
 const WINDOW_311: u32 = 16;
 
-/// Why a connection ended other than by the client's DISCONNECT.
+/// The reason a connection closed, other than the client's DISCONNECT.
 #[derive(Debug, thiserror::Error)]
 enum Ended {
     #[error("{0}")]
@@ -77,7 +78,8 @@ pub(super) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
     .await;
 }
 
-/// Accepts a WebSocket request of the HTTP listener, and serves its connection once the response has been sent.
+/// Accepts a WebSocket request of the HTTP listener, and serves its connection once the response has been
+/// sent.
 pub(super) fn upgrade(
     server: Arc<DeviceServer>,
     origin: Origin,
@@ -104,7 +106,7 @@ async fn serve_upgraded(server: Arc<DeviceServer>, pipe: Pipe, origin: Origin) {
     converse(&server, &core, wire, origin, waiter).instrument(span).await;
 }
 
-/// Answers a client's CONNECT with "server unavailable". The caller bounds the time.
+/// Responds to a client's CONNECT with "server unavailable". The caller must apply a timeout.
 pub(crate) async fn refuse_unavailable(pipe: Pipe, reason: &str, write_stall: Duration) -> io::Result<()> {
     let mut wire = Wire::new(pipe, write_stall);
     let fault = loop {
@@ -130,7 +132,7 @@ async fn converse(
     let _counted = server.count.enter();
     let mut id = None;
     let outcome = async {
-        // Boxed, so that an idle connection keeps no room for its handshake.
+        // Boxed, so that an idle connection's task does not reserve space for the handshake.
         let connect = Box::pin(await_connect(server, &mut wire, waiter)).await?;
         let device = DeviceId::new(&connect.client_id).map_err(|error| {
             Fault::new(reason::CLIENT_ID_NOT_VALID, format!("invalid client id: {error}"))
@@ -140,7 +142,7 @@ async fn converse(
         let waits = !succession.has(device.name())
             || Box::pin(is_authentic(core, server, (device, &origin), &connect)).await?;
         let (place, caught_up) = succession.enter(device.name(), ConnId(core.conn().0), waits);
-        // An earlier connection may be stuck writing to a dead link.
+        // Limit the wait, because an earlier connection may be stuck writing to a broken link.
         let _ = Box::pin(tokio::time::timeout(server.handshake_timeout / 2, caught_up)).await;
         let (mut attachment, has_will) = (Attachment::open(server, core).await?, connect.last_will.is_some());
         let run = async {
@@ -152,7 +154,8 @@ async fn converse(
             () = core.ended() => Err(Failure::Recovery.into()),
             outcome = run => outcome,
         };
-        // The next connection must not overtake this one's last commands. A core that has stopped has none.
+        // The next connection must not overtake this one's last commands. If the core has stopped, none are
+        // pending.
         let _ = attachment.barrier().await;
         attachment.close().await;
         if has_will {
@@ -198,7 +201,7 @@ async fn is_authentic(
     Ok(core.query(move |core| core.accepts_credentials(&hello, caller)).await?)
 }
 
-/// Logs the client in, and answers CONNACK once its session and will are durable.
+/// Logs the client in, and sends CONNACK once its session and will are durable.
 async fn accept<'a>(
     attachment: &mut Attachment<'a>,
     wire: &mut Wire,
@@ -224,7 +227,8 @@ async fn accept<'a>(
                 attachment.tell(refusal_note(id, fault.text.clone())).await?;
                 return Err(fault.into());
             }
-            // The login fails below, so that a stranger learns nothing about the device's routes.
+            // The login fails below, so that an unauthenticated client learns nothing about the device's
+            // routes.
             Err(fault) => invalid_will = Some(fault),
         }
     }
@@ -251,7 +255,7 @@ async fn accept<'a>(
         },
     );
     let mut session = Box::new(Session::new(server, topics, joined, &connect, wire));
-    // Its first request for messages can share the sync that CONNACK waits for.
+    // Request messages now, so that the request can share the disk sync that CONNACK waits for.
     let started = async {
         session.send_steps(attachment).await?;
         attachment.durable(needs).await
@@ -260,12 +264,12 @@ async fn accept<'a>(
     Ok(session)
 }
 
-/// Returns the command that records a refusal for `devices show`. Only for a caller with valid credentials.
+/// Returns the command that records a refusal for `devices show`. Use it only for an authenticated client.
 fn refusal_note(id: DeviceId, why: String) -> HostedCommand {
     HostedCommand::Refused { device: id.name(), what: "an MQTT connection with this name", why }
 }
 
-/// Tells the client, the log and `devices show` why the connection ends, and closes it.
+/// Reports the reason for closing to the client, the log and `devices show`, and closes the connection.
 async fn hang_up(core: &CoreHandle, mut wire: Wire, id: Option<DeviceId>, outcome: Result<(), Ended>) {
     let device = id.as_ref().map(DeviceId::as_str);
     match outcome {
@@ -274,14 +278,15 @@ async fn hang_up(core: &CoreHandle, mut wire: Wire, id: Option<DeviceId>, outcom
             wire.count_if_empty();
             tracing::debug!("ended");
         }
-        // There may be thousands, and the descriptor is needed now.
+        // Close at once and log at debug level, because the descriptor is needed now and there may be
+        // thousands of evictions.
         Err(Ended::Failure(why @ Failure::Evicted)) => return tracing::debug!(%why, "connection closed"),
         Err(_) if wire.wanted_tls() => {
             tracing::info!("refused: the caller uses TLS, but [mqtt] lacks tls = true");
         }
         Err(Ended::Failure(Failure::Refused(refusal))) => {
             tracing::info!(device, why = refusal.text, "connection closed");
-            // The other gateway's MQTT port is not known, so the reference is only its host.
+            // The other gateway's MQTT port is not known, so the server reference is only its host.
             let host = refusal.moved_to.as_deref().and_then(|address| Some(address.rsplit_once(':')?.0));
             wire.refuse(
                 &Fault::new(reason::of_refusal(refusal.code, wire.is_accepted()), &*refusal.text),
@@ -294,7 +299,7 @@ async fn hang_up(core: &CoreHandle, mut wire: Wire, id: Option<DeviceId>, outcom
             wire.refuse(&fault, None);
             if let Some(id) = id.filter(|_| wire.is_accepted()) {
                 let refused = refusal_note(id, fault.text);
-                // A core that has stopped has nobody to tell.
+                // Ignore the error: if the core has stopped, the refusal cannot be recorded.
                 let _ = core.send(Lane::Control, Command::Hosted(refused)).await;
             }
         }

@@ -1,5 +1,5 @@
-//! Holds back messages that wait for a byte rate or for memory, without blocking their connection. Responses that do not
-//! depend on them go ahead, so acknowledgements, puts and pings are served meanwhile.
+//! Delays messages that wait for a byte rate limit or for memory, without blocking their connection.
+//! Responses that do not depend on them are sent first, so acknowledgements, puts and pings are still served.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -12,7 +12,7 @@ use super::attachment::Attachment;
 use crate::clock;
 use crate::core::{Share, Stopped, ToDevice};
 
-/// For how long a connection counts as slow after a message was delayed.
+/// How long a connection counts as slow after a message was delayed.
 const SLOW_FOR: Duration = Duration::from_secs(30);
 
 /// The core's output for one connection that cannot be sent yet.
@@ -21,7 +21,7 @@ pub(super) struct Backlog<'a> {
     /// The delayed messages, and the responses that must follow them. The device's window bounds its length.
     held: VecDeque<Box<ToDevice>>,
     gate: Gate<'a>,
-    /// Until when unsolicited repeats are skipped.
+    /// The time until which unsolicited resends are skipped.
     slow_until: Option<Instant>,
 }
 
@@ -31,13 +31,14 @@ enum Gate<'a> {
     #[default]
     Open,
     Rate(Instant),
-    /// Kept between calls, so that it keeps its place in the line.
+    /// Waiting for memory. The future is kept between calls, so that it keeps its position in the queue.
     Memory(Pin<Box<dyn Future<Output = Option<Share>> + Send + 'a>>),
     Granted(Option<Share>),
 }
 
 impl Backlog<'_> {
-    /// On a slow link a repeat is due before the device can have confirmed, and would keep the link full for ever.
+    /// Marks the link as slow, which suppresses resends. On a slow link, a resend is due before the device
+    /// can confirm, so resends would saturate the link forever.
     pub(super) fn note_slow(&mut self, now: Instant) {
         self.slow_until = Some(now + SLOW_FOR);
     }
@@ -49,7 +50,7 @@ impl Backlog<'_> {
     /// Returns whether a response may be sent ahead of the held messages.
     fn is_independent(&self, answer: &ToDevice) -> bool {
         if is_settlement(answer) {
-            // The device then forgets the uid, and would take a later repeat for a new message.
+            // After a settlement the device forgets the uid, and would treat a later resend as a new message.
             return !self.held.iter().any(|held| is_repeat(held) || is_settlement(held));
         }
         !matches!(answer, ToDevice::Message { .. } | ToDevice::Frame { frame: Frame::End { .. }, .. })
@@ -57,7 +58,8 @@ impl Backlog<'_> {
 }
 
 impl Attachment<'_> {
-    /// Waits for the next answer that can be sent. A message comes with its share of memory in `shares`. Cancel safe.
+    /// Waits for the next response that can be sent. For a message, its memory permit is added to `shares`.
+    /// Cancel safe.
     pub(super) async fn next_answer(&mut self) -> Result<Box<ToDevice>, Stopped> {
         loop {
             if let Some(answer) = self.release_held() {
@@ -75,7 +77,7 @@ impl Attachment<'_> {
         }
     }
 
-    /// Returns an answer that can be sent without waiting.
+    /// Returns a response that can be sent without waiting.
     pub(super) fn try_next_answer(&mut self) -> Option<Box<ToDevice>> {
         let mut next = self.release_held();
         while next.is_none() {
@@ -117,7 +119,8 @@ impl Attachment<'_> {
         None
     }
 
-    /// Pays for the first message and takes its memory. If that takes time, it sets the gate and returns false.
+    /// Charges the first message to the rate limits and reserves its memory. If that requires waiting, sets
+    /// the gate and returns `false`.
     fn admits(&mut self, bytes: u32) -> bool {
         match &mut self.backlog.gate {
             Gate::Open => {}
@@ -149,7 +152,7 @@ async fn opens(gate: &mut Gate<'_>) {
     *gate = match gate {
         Gate::Open | Gate::Granted(_) => std::future::pending().await,
         Gate::Rate(until) => {
-            // Boxed, so that an idle connection keeps no space for the timer.
+            // Boxed to keep an idle connection's task small.
             Box::pin(clock::until(Some(*until))).await;
             Gate::Open
         }
@@ -161,7 +164,7 @@ fn message_bytes(answer: &ToDevice) -> Option<u32> {
     if let ToDevice::Message { bytes, .. } = answer { Some(*bytes) } else { None }
 }
 
-/// Returns whether it is a native message that is sent again because its confirm is late.
+/// Returns `true` for a native message that is resent because its confirm is late.
 fn is_repeat(answer: &ToDevice) -> bool {
     matches!(answer, ToDevice::Message { request: RequestId(0), .. })
 }

@@ -1,5 +1,5 @@
-//! Native puts that arrive in parts. A connection counts its own put against the memory budget. When it ends, the parts are
-//! kept so that the device can resume, until other uploads need the memory.
+//! Native puts that arrive in several parts. A connection charges its own put to the memory budget. If the
+//! connection closes, the parts are kept so that the device can resume, until other uploads need the memory.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -23,18 +23,18 @@ pub(crate) struct Parts {
 #[derive(Debug)]
 struct State {
     uploads: Uploads,
-    /// The puts whose connection has ended, and when it did.
+    /// The puts whose connection has closed, with the time of the close and their memory charge.
     interrupted: BTreeMap<DeviceName, (Instant, Charge)>,
 }
 
 impl Parts {
     pub(crate) fn new(budget: IncomingBudget) -> Self {
-        // The shared budget replaces the limit of `Uploads`.
+        // Disable the limit of `Uploads`, because the shared budget applies instead.
         let state = State { uploads: Uploads::new(u64::MAX), interrupted: BTreeMap::new() };
         Self { budget, state: Mutex::new(state) }
     }
 
-    /// Tells a new session that it may send parts, and how much of its put is already here.
+    /// Updates WELCOME to announce multi-part puts, and how much of an interrupted put has been received.
     pub(super) fn welcome(&self, device: DeviceName, welcome: &mut Welcome) -> Uploader {
         self.lock().uploads.welcome(device, welcome)
     }
@@ -49,7 +49,8 @@ impl Parts {
         added
     }
 
-    /// Takes over the count of a put whose connection has ended after `received` bytes, unless a newer one has continued it.
+    /// Takes over the memory charge of a put whose connection closed after `received` bytes, unless a newer
+    /// connection has resumed the put.
     pub(super) fn interrupt(&self, by: Uploader, received: usize) {
         let mut state = self.lock();
         if state.uploads.received(&by.device()) == Some(received) {

@@ -1,9 +1,11 @@
-//! The link between two gateways: who is at the other end, and frames that nobody else can have made.
+//! The link between two gateways: mutual authentication, and frames that cannot be forged.
 //!
-//! Both say PEER with their name and a nonce, on the listener for devices. From then on each frame is a length, a body and an
-//! HMAC-SHA-256 under their secret, over both PEERs, the direction, the count of the frame and its body. The first frame of
-//! each side is empty, the caller's first: a stranger who calls learns nothing to try guesses on. Only TLS, if it is
-//! configured, encrypts the link.
+//! The link uses the device listener. Both sides send a PEER frame with their name and a nonce. Each later
+//! frame consists of a length, a body and an HMAC-SHA-256. The HMAC is keyed with the shared secret, and
+//! covers both PEER frames, the direction, the frame counter and the body.
+//!
+//! Each side's first such frame is empty, and the initiator sends first, so an unauthenticated client gets no
+//! tag to test guessed secrets against. The link is encrypted only if TLS is configured.
 
 use std::time::Duration;
 
@@ -22,22 +24,23 @@ use crate::system;
 
 const SECRET_BYTES_MIN: usize = 32;
 const TAG_BYTES: usize = 32;
-/// A round has 1 MiB of messages and one more; the rest is for tombstones.
+/// The maximum size of a round of requests. A round has 1 MiB of messages plus one more message; the rest is
+/// for tombstones.
 const ROUND_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// A link on which nothing moves for so long has ended.
+/// The time without progress after which a link is considered broken.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Another gateway.
+/// A configured peer gateway.
 #[derive(Debug, Clone)]
 pub(crate) struct Peer {
     pub(super) name: QMgrName,
-    /// In the order in which they are tried.
+    /// The peer's addresses, in the order in which they are tried.
     pub(super) addresses: Vec<String>,
     pub(super) uses_tls: bool,
     secret: SecretFile,
 }
 
-/// The peers of the configuration, with their secrets read.
+/// Returns the configured peers, and reads their secrets.
 pub(crate) fn peers(config: &Config) -> anyhow::Result<Vec<Peer>> {
     let peers = config.peers.iter().map(|peer| {
         let secret =
@@ -58,11 +61,11 @@ fn secret(bytes: &[u8]) -> anyhow::Result<&[u8]> {
     Ok(secret)
 }
 
-/// One end of a link whose other end has proved who it is.
+/// One end of an authenticated link.
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) peer: QMgrName,
-    /// The key, with both PEERs in it.
+    /// The keyed HMAC state, already updated with both PEER frames.
     mac: Hmac<Sha256>,
     is_caller: bool,
     sent: u64,
@@ -71,8 +74,8 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// Calls the peer's addresses in turn, each for `patience` at most, until one completes the handshake. That one is then
-    /// the first in its list.
+    /// Tries the peer's addresses in order, each for at most `patience`, until one completes the handshake.
+    /// That address is then first in the list.
     pub(super) async fn call(
         own: QMgrName,
         peer: &mut Peer,
@@ -87,12 +90,12 @@ impl Link {
             }
             peer.addresses.rotate_left(1);
         }
-        // The same text for the same outage, wherever the list begins.
+        // Sort, so that the same outage gives the same text however the list is rotated.
         failures.sort_unstable();
         anyhow::bail!(failures.join("; "))
     }
 
-    /// Calls each IP address of the first host in the list.
+    /// Tries each IP address of the first host in the list.
     async fn call_host(
         own: QMgrName,
         peer: &Peer,
@@ -141,7 +144,7 @@ impl Link {
         Ok((link, pipe))
     }
 
-    /// Somebody has said this PEER, and to be that gateway.
+    /// Completes the handshake with a client whose PEER frame claims to be from the gateway `caller`.
     pub(super) async fn answer(
         own: QMgrName,
         peers: &[Peer],
@@ -167,7 +170,7 @@ impl Link {
         Ok(pipe.write(self.seal(body), PATIENCE).await?)
     }
 
-    /// The next body; none when the other end has closed.
+    /// Returns the next frame's body, or `None` if the peer has closed the link.
     pub(super) async fn receive(&mut self, pipe: &mut Pipe) -> anyhow::Result<Option<Bytes>> {
         self.receive_within(pipe, None).await
     }

@@ -1,4 +1,4 @@
-//! Onboarding, classes and limits of the configuration, as the area wants them.
+//! Converts the configured onboarding rules, classes and limits to the device store's types.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use mqe::area::{
 
 use crate::settings::{self, Config, DeviceClass, Devices};
 
-/// The longest token, so that an enrolment key and a token fit into a HELLO together.
+/// The maximum token length, chosen so that an enrolment key and a token fit in one HELLO.
 const TOKEN_BYTES_MAX: usize = 1_000;
 
-/// The rules of a configuration; the files of its enrolment keys are read.
+/// Builds the fleet rules from the configuration, and reads the enrolment key files.
 pub(crate) fn fleet_rules(config: &Config) -> anyhow::Result<FleetRules> {
     let devices = &config.devices;
     let (onboarding, logins) = onboarding(config);
@@ -47,7 +47,7 @@ fn classes(config: &Config) -> anyhow::Result<Classes> {
     Ok(Classes { default, named: config.classes.iter().map(class).collect::<anyhow::Result<_>>()? })
 }
 
-/// Which names become devices by themselves, and who is let in.
+/// Returns the rules for creating devices automatically, and the login settings.
 fn onboarding(config: &Config) -> (Onboarding, LoginSettings) {
     let devices = &config.devices;
     let all = config.classes.iter().map(|class| &class.devices).chain([devices]);
@@ -67,12 +67,12 @@ fn onboarding(config: &Config) -> (Onboarding, LoginSettings) {
     (Onboarding { patterns, devices_max: devices.count_max }, logins)
 }
 
-/// In the configuration 0 is no limit.
+/// Converts a configured limit, where 0 means no limit.
 fn limit<T: Default + PartialEq>(value: T) -> Option<T> {
     (value != T::default()).then_some(value)
 }
 
-/// The digest of a token or an enrolment key, if it may be one. The error never shows it.
+/// Validates a token or enrolment key, and returns its digest. The error never includes the token.
 pub(crate) fn token_digest(token: &str) -> anyhow::Result<TokenDigest> {
     anyhow::ensure!(
         (TOKEN_BYTES_MIN..=TOKEN_BYTES_MAX).contains(&token.len())
@@ -107,7 +107,7 @@ fn enrolment_key(file: &Path) -> anyhow::Result<TokenDigest> {
     token_digest(user_input::read(file, user_input::Kind::SECRET)?.trim())
 }
 
-/// The default limit for all devices together: half of the file system.
+/// Returns the default size limit for all devices together: half of the file system.
 fn half_of_disk(directory: &Path) -> u64 {
     let disk = rustix::fs::statvfs(directory).ok();
     half_of(disk.map(|disk| disk.f_blocks.saturating_mul(disk.f_frsize))).unwrap_or_else(|| {
@@ -120,7 +120,8 @@ fn half_of_disk(directory: &Path) -> u64 {
     })
 }
 
-/// Some file systems, such as those of FUSE, report a size of zero when they have none to report.
+/// Halves a file system size. Zero counts as unknown, because some file systems, such as FUSE, report it when
+/// they have no size.
 fn half_of(size: Option<u64>) -> Option<u64> {
     size.and_then(|size| limit(size / 2))
 }

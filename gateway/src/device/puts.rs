@@ -13,14 +13,14 @@ use crate::core::{Command, CoreHandle, DevicePut, DevicePutBody, Lane, PutTerms,
 use crate::net::Charge;
 use crate::settings::Config;
 
-/// What the exits' way needs to know.
+/// The names and naming rules needed to address a put for the exits.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Names {
-    /// The gateway's name: where replies to devices come back.
+    /// The gateway's name, to which replies to devices are addressed.
     pub(super) gateway: QMgrName,
     /// The embedded queue manager.
     pub(super) q_mgr: QMgrName,
-    /// What stands between queue and device in a reply-to queue.
+    /// The separator between the queue and the device in a reply-to queue name.
     pub(super) separator: char,
     /// Whether reply-to queues avoid the names that JMS misreads.
     pub(super) jms_safe: bool,
@@ -37,17 +37,19 @@ impl Names {
     }
 }
 
-/// A put on its way to the core.
+/// A put to be submitted to the core.
 #[derive(Debug, Clone)]
 pub(super) struct Submission {
     pub(super) request: RequestId,
     pub(super) put: Put,
     pub(super) terms: PutTerms,
-    /// Whether the device can be told of a refusal. If not, see [`PutTerms::letter`].
+    /// Whether a refusal can be reported to the device. If not, see [`PutTerms::letter`].
     pub(super) can_refuse: bool,
-    /// Why it was refused before it reached the exits. It is submitted only for a dead letter without a destination.
+    /// The reason the put was refused before it reached the exits. It is submitted only to create a dead
+    /// letter without a destination.
     pub(super) refusal: Option<Reason>,
-    /// Why a remote queue manager refused an earlier attempt. The put then becomes a dead letter that keeps its destination.
+    /// The reason a remote queue manager refused an earlier attempt. The put then becomes a dead letter that
+    /// keeps its destination.
     pub(super) late_refusal: Option<Reason>,
     /// Counts a long payload against the memory budget for as long as the connection keeps it.
     #[expect(dead_code, reason = "it is released when it is dropped")]
@@ -68,7 +70,8 @@ impl Submission {
     }
 }
 
-/// Takes puts to the core: which are new, the exits for those, and then the puts themselves, in order.
+/// Submits puts in order: asks the core which are new, runs those through the exits, and sends them to the
+/// core.
 pub(super) async fn deliver(
     core: &CoreHandle,
     conn: ConnId,
@@ -86,13 +89,14 @@ pub(super) async fn deliver(
     core.send(Lane::Intake, Command::DevicePuts { conn, puts: prepare(core, server, new).await }).await
 }
 
-/// Runs puts through the exits, and adds a dead letter to each whose device cannot be told of a refusal.
+/// Runs puts through the exits, and attaches a dead letter to each put whose refusal cannot be reported to
+/// its device.
 pub(super) async fn prepare(
     core: &CoreHandle,
     server: &DeviceServer,
     puts: Vec<(DeviceName, Submission)>,
 ) -> Vec<DevicePut> {
-    // The submissions, and with them their charges, live until the long payloads are in their files.
+    // Keep the submissions, and with them their memory charges, until the long payloads are written to files.
     let valid = puts.iter().filter(|(_, new)| new.refusal.or(new.late_refusal).is_none());
     let valid: Vec<_> = valid.map(|(device, new)| (*device, new.put.clone())).collect();
     let mut bodies = through_exits(core, server, valid).await.into_iter();
@@ -110,7 +114,7 @@ pub(super) async fn prepare(
     puts.collect()
 }
 
-/// Runs puts through the exits, and returns for each what is to be put or why it is refused.
+/// Runs puts through the exits, and returns the resulting message or the refusal reason for each.
 async fn through_exits(
     core: &CoreHandle,
     server: &DeviceServer,
@@ -131,7 +135,7 @@ async fn through_exits(
     for Waiting { sequence, device, unnamed, content } in waiting {
         let body = content.and_then(|(message, token)| match verdicts.next() {
             Some(Verdict::Pass(passed)) => unwrap(message, token, passed).map(|mut body| {
-                // Which queue manager is meant by none is for the core to say.
+                // Restore the blank name, because the core decides which queue manager it means.
                 if unnamed && [names.q_mgr, names.gateway].contains(&body.q_mgr) {
                     body.q_mgr = QMgrName::BLANK;
                 }
@@ -141,7 +145,7 @@ async fn through_exits(
                 tracing::info!(%device, %sequence, %reason, why, "put refused by an exit");
                 Err(reason)
             }
-            // Nothing is decided: the put and those behind it wait for an operator.
+            // The put gets no final outcome. It and later puts wait for an operator.
             Some(Verdict::CloseChannel { why } | Verdict::Stopped { why }) => {
                 tracing::warn!(%device, %sequence, why, "puts are blocked because the exits have stopped");
                 Err(Reason::Q_MGR_QUIESCING)
@@ -156,12 +160,12 @@ async fn through_exits(
     bodies
 }
 
-/// A put as it was before the exits.
+/// Returns a put's body without the exits' changes.
 fn as_sent(device: &DeviceName, put: Put, names: Names) -> Result<DevicePutBody, Reason> {
     wrap(device, put, names).and_then(|(message, token, wrapped)| unwrap(message, token, wrapped))
 }
 
-/// The put with its payload in a file, where that is long. What cannot be written now is put again by the device.
+/// Writes a long payload to a file. If the write fails, the device retries the put.
 async fn with_file(core: &CoreHandle, mut body: DevicePutBody) -> Result<DevicePutBody, Reason> {
     body.message.file = crate::core::write_long(core, &body.message.payload).await.map_err(|error| {
         tracing::warn!(%error, "cannot accept a large put now");
@@ -170,18 +174,18 @@ async fn with_file(core: &CoreHandle, mut body: DevicePutBody) -> Result<DeviceP
     Ok(body)
 }
 
-/// A reply token, and the queue that it stands for.
+/// A reply token and the queue that it represents.
 type Token = (QName, QName);
 
 struct Waiting {
     sequence: Sequence,
     device: DeviceName,
-    /// It named no queue manager.
+    /// Whether the put named no queue manager.
     unnamed: bool,
     content: Result<(DeviceMessage, Option<Token>), Reason>,
 }
 
-/// The message of a put, and how the exits see it.
+/// Decodes a put's message, and wraps it in a transmission header for the exits.
 fn wrap(
     device: &DeviceName,
     put: Put,
@@ -192,14 +196,14 @@ fn wrap(
         tracing::info!(%device, %error, "malformed put");
         Reason::MD_ERROR
     })?;
-    // Who sent it is the authenticated name, never the device's word. Nor does the device choose the address
-    // in a dead letter, to which an administrator may send it again.
+    // The sender is always the authenticated name, not what the device claims. The device also cannot set the
+    // address in a dead letter, to which an administrator may re-drive it.
     message.descriptor.user_identifier = Chars::cut(&device.to_string());
     message.origin_qmgr = device.queue_manager();
     (message.via_queue, message.via_qmgr) = (QName::BLANK, QMgrName::BLANK);
     let token = reply_to(device, &mut message.descriptor, names);
     let q_mgr = match queue_manager.is_blank() {
-        // At the gateway such a name is another device's queue.
+        // At the gateway, a name with the separator is another device's queue.
         true if queue.to_string().contains(names.separator) => names.gateway,
         true => names.q_mgr,
         false => queue_manager,
@@ -210,20 +214,21 @@ fn wrap(
         msg_desc: message.to_mq(clock::now().wall_ms).unwrap_or_else(|| message.descriptor.clone()),
         ..Mqxqh::default()
     };
-    // Kept for comparison, to see whether an exit changes it.
+    // Store the expiry, to detect later whether an exit changed it.
     message.descriptor.expiry = header.msg_desc.expiry;
     let origin = Origin::new(&device.to_string(), Direction::FromDevice);
     let wrapped = ExitMessage::wrap(origin, &header, &message.payload);
     Ok((message, token, wrapped))
 }
 
-/// Applies the exits' changes to a put. The header has no group fields, segment fields or properties, so these are unchanged.
+/// Applies the exits' changes to a put. The header has no group fields, segment fields or properties, so
+/// these are unchanged.
 fn unwrap(
     message: DeviceMessage,
     token: Option<Token>,
     passed: ExitMessage,
 ) -> Result<DevicePutBody, Reason> {
-    // Not `source::split`: an MQMDE in a device's payload is the payload's.
+    // Do not use `source::split`, because an MQMDE in a device's payload belongs to the payload.
     let (outer, data) = passed.into_parts();
     let mut reader = Reader::new(&data, Coding::of_header(outer.encoding, outer.ccsid, &data));
     let Ok(xqh) = Mqxqh::decode(&mut reader) else { return Err(Reason::XQH_ERROR) };
@@ -246,8 +251,9 @@ fn unwrap(
     Ok(DevicePutBody { queue: xqh.remote_q_name, q_mgr: xqh.remote_q_mgr_name, token, message })
 }
 
-/// Replies come home without a definition for each device: the reply-to queue of the device becomes
-/// `QUEUE%DEVICE` at the gateway, or a token that stands for it: then both are given.
+/// Rewrites a device's own reply-to queue to `QUEUE%DEVICE` at the gateway, so that replies need no
+/// definition for each device. If that name cannot be used, substitutes a reply token, and returns the token
+/// with its queue.
 fn reply_to(device: &DeviceName, md: &mut Mqmd, names: Names) -> Option<Token> {
     let own = md.reply_to_q_mgr.is_blank() || md.reply_to_q_mgr == device.queue_manager();
     if md.reply_to_q.is_blank() || !own {

@@ -1,4 +1,5 @@
-//! The start of every device connection: the lobby, the TLS handshake, and the device that a certificate names.
+//! The start of every device connection: registration as a pending login, the TLS handshake, and mapping a
+//! certificate to a device.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,8 +14,8 @@ use super::lobby::Waiter;
 use crate::net::{Accepted, Pipe};
 use crate::settings::CertificateName;
 
-/// Puts a new socket into the lobby, and runs the handshake if the listener has an acceptor. A caller without TLS is then
-/// sent `needs_tls`, which says so in the listener's protocol.
+/// Registers a new socket as a pending login, and runs the TLS handshake if the listener has an acceptor. A
+/// client that does not use TLS is then sent `needs_tls`, an error in the listener's protocol.
 pub(super) async fn receive<'a>(
     server: &'a DeviceServer,
     conn: ConnId,
@@ -25,7 +26,7 @@ pub(super) async fn receive<'a>(
     pipe.tolerate_slow_link();
     let mut waiter = server.traffic.lobby.enter(conn, over_limit.is_some());
     if let Some(acceptor) = acceptor {
-        // Boxed, so that the task keeps no room for it.
+        // Boxed to keep the task small.
         let handshake = Box::pin(handshake(pipe, acceptor, server.handshake_timeout, needs_tls));
         pipe = tokio::select! {
             biased;
@@ -43,13 +44,14 @@ async fn handshake(mut pipe: Pipe, acceptor: &Acceptor, limit: Duration, needs_t
         return pipe.accept_tls(acceptor, limit).await;
     }
     tracing::info!(why = %TlsError::NotTls, "connection closed");
-    // The connection ends whether or not the caller reads this.
+    // Ignore the error, because the connection is closed either way.
     let _ = pipe.write(needs_tls, limit).await;
     pipe.close().await;
     None
 }
 
-/// Returns the name of `claimed` if the certificate has that id or name, otherwise any other device that it names.
+/// Returns the device that a certificate identifies: `claimed` if the certificate has that id or name, and
+/// otherwise any other device that it names.
 pub(super) fn certified(
     certificate: &Certificate,
     field: CertificateName,
@@ -67,7 +69,7 @@ pub(super) fn certified(
     ids.map(|id| id.name()).max_by_key(|device| *device == name)
 }
 
-/// The last part of a URI, or the first label of a DNS name.
+/// Returns the last part of a URI, or the first label of a DNS name.
 fn device_part(name: &str) -> Option<&str> {
     if name.contains(':') { name.rsplit([':', '/']).next() } else { name.split('.').next() }
 }

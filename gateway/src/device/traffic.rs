@@ -1,6 +1,6 @@
-//! What the connections of devices share out among themselves: connection slots, and logins and bytes per second.
+//! The limits that device connections share: connection slots, logins per second and bytes per second.
 //!
-//! Nothing here sleeps or reads a clock: a connection is told how long to wait.
+//! Nothing here sleeps or reads a clock. Methods return the delay that the connection must apply.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -14,14 +14,14 @@ use super::mqtt::Succession;
 use crate::net::{DESCRIPTORS, Use};
 use crate::settings::Limits;
 
-/// Bytes that a device is given in one turn, and the smallest window.
+/// The number of bytes granted to a device in one round, and the minimum window.
 const QUANTUM: u64 = 16 * 1024;
-/// When a device comes again that found all places taken.
+/// The retry delay for a device that is refused because all connection slots are in use.
 const FULL_RETRY: Duration = Duration::from_secs(10);
-/// Puts that found no room come again at this rate, of all devices together, and after this time at the latest.
+/// The fleet-wide rate of retries for puts that got BUSY, and the maximum retry delay.
 const REPEATS_PER_SECOND: u64 = 4_000;
 const REPEAT_MAX: Duration = Duration::from_secs(50);
-/// Nobody is sent away for longer.
+/// The maximum retry delay for a refused login.
 const RETRY_MAX: Duration = Duration::from_secs(300);
 
 #[derive(Debug)]
@@ -30,31 +30,32 @@ pub(crate) struct Traffic {
     pub(super) succession: Succession,
     places: Semaphore,
     hellos: Mutex<Bucket>,
-    /// Gives those who are sent away a time each, so that they come back at the rate at which they can be let in.
+    /// Spreads the retry times of refused logins, so that devices return at the rate at which they can be
+    /// admitted.
     returns: Mutex<Bucket>,
-    /// The same for puts that were answered BUSY.
+    /// Spreads the retry times of puts that got BUSY.
     repeats: Mutex<Bucket>,
     bytes: Mutex<Bucket>,
-    /// Connections for which messages wait.
+    /// The number of connections that have messages waiting.
     backlogged: AtomicU64,
     limits: Limits,
 }
 
-/// Why a HELLO is answered LATER.
+/// The reason and retry delay for refusing a HELLO with LATER.
 #[derive(Debug)]
 pub(super) struct Later {
     pub(super) why: &'static str,
     pub(super) retry_after: Duration,
 }
 
-/// One connection's part of it.
+/// One connection's rate limits, and its share of [`Traffic`].
 #[derive(Debug)]
 pub(super) struct Flow<'a> {
     traffic: &'a Traffic,
     place: Option<SemaphorePermit<'a>>,
     requests: Bucket,
     bytes: Bucket,
-    /// Bytes that were waited for and not sent yet.
+    /// Bytes that have been granted but not sent yet.
     credit: u64,
     is_backlogged: bool,
 }
@@ -86,15 +87,15 @@ impl Traffic {
         }
     }
 
-    /// A put is answered BUSY: in how many milliseconds it may come again. If thousands of devices repeated their outboxes
-    /// every second, they would crowd out the very gets that make room for them.
+    /// Returns the retry delay in milliseconds for a put that got BUSY. If thousands of devices resent their
+    /// outboxes every second, they would starve the gets that free space for them.
     pub(super) fn repeat_ms(&self, now: Instant) -> u32 {
         lock(&self.repeats).take_within(now, REPEAT_MAX).unwrap_or(REPEAT_MAX).as_millis() as u32
     }
 }
 
 impl Flow<'_> {
-    /// HELLO came: how long it waits for its turn.
+    /// Admits a login, and returns how long it must wait under the login rate limit.
     pub(super) fn admit(&mut self, now: Instant) -> Result<Duration, Later> {
         let traffic = self.traffic;
         let later = |why, at_least: Duration| {
@@ -115,12 +116,12 @@ impl Flow<'_> {
         Ok(turn)
     }
 
-    /// A request came: for how long nothing more is read.
+    /// Counts a request, and returns how long reads must be paused.
     pub(super) fn requested(&mut self, now: Instant) -> Duration {
         self.requests.take(now, 1)
     }
 
-    /// The device is told how many messages wait for it.
+    /// Records the number of waiting messages that was reported to the device.
     pub(super) fn set_waiting(&mut self, messages: u32) {
         match (std::mem::replace(&mut self.is_backlogged, messages > 0), messages > 0) {
             (false, true) => self.traffic.backlogged.fetch_add(1, Ordering::Relaxed),
@@ -129,21 +130,24 @@ impl Flow<'_> {
         };
     }
 
-    /// The window that a GET gets: an equal share of the bytes in flight at most. Each connection has one GET in the core's
-    /// queue, so in a storm all get the same in each round, whatever they ask for.
+    /// Returns the window for a GET, capped at an equal share of the in-flight bytes. Each connection has one
+    /// GET in the core's queue, so under load all get the same amount in each round, whatever they request.
     pub(super) fn window(&self, asked: u32) -> u32 {
         let sharers = self.traffic.backlogged.load(Ordering::Relaxed).max(1);
         let share = QUANTUM.max(self.traffic.limits.in_flight_bytes_max / sharers);
         asked.min(u32::try_from(share).unwrap_or(u32::MAX))
     }
 
-    /// Credits the bytes of a message that was paid for and not sent.
+    /// Credits the bytes of a message that was charged but not sent.
     pub(super) fn refund(&mut self, bytes: u64) {
         self.credit = self.credit.saturating_add(bytes);
     }
 
-    /// Pays for a message, the first of about so many. None: it may go; else ask again after that time. Tokens are taken a
-    /// quantum at a time (deficit round robin), so long messages get no more bytes a second than short ones.
+    /// Charges the first of about `messages` messages to the byte rates. Returns `None` if it may be sent, or
+    /// else the delay after which to call again.
+    ///
+    /// Tokens are taken one quantum at a time (deficit round robin), so that large messages get no more bytes
+    /// per second than small ones.
     pub(super) fn pay(&mut self, now: Instant, bytes: u64, messages: u64) -> Option<Duration> {
         let limits = &self.traffic.limits;
         if limits.fleet_bytes_per_second_max == 0 && limits.device_bytes_per_second_max == 0 {
@@ -176,7 +180,8 @@ mod tests {
     use super::*;
     use crate::clock;
 
-    /// Bytes that devices with an endless backlog of messages of these sizes get in so many seconds.
+    /// Returns the bytes that each device receives in `seconds`, given an endless backlog of messages of its
+    /// size in `sizes`.
     fn served(limits: &Limits, sizes: &[u64], seconds: u64) -> Vec<u64> {
         let (traffic, start) = (Traffic::new(limits), clock::now().instant);
         let mut flows: Vec<_> = sizes.iter().map(|_| (traffic.flow(), 0)).collect();

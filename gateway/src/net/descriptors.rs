@@ -1,4 +1,5 @@
-//! One budget of file descriptors for all sockets of the process, so that connections cannot starve the store.
+//! One budget of file descriptors for all sockets of the process, so that connections cannot starve the
+//! store.
 //!
 //! ```text
 //!  0                                      capacity   + overflow                      limit
@@ -10,16 +11,17 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::Notify;
 
-/// The budget of this process. It is unlimited until [`Descriptors::use_process_limit`] is called.
+/// The descriptor budget of this process. It is unlimited until [`Descriptors::use_process_limit`] is called.
 pub(crate) static DESCRIPTORS: Descriptors = Descriptors::new(u64::MAX);
 
 /// The reserve is a quarter of the limit, within these bounds, plus one descriptor for each journal segment.
 const RESERVE_MIN: u64 = 48;
 const RESERVE_MAX: u64 = 1_024;
-/// Sockets beyond the capacity that are kept long enough to be refused in their own protocol.
+/// The maximum number of sockets beyond the capacity that stay open long enough to be refused in their own
+/// protocol.
 const OVERFLOW_MAX: u64 = 64;
 
-/// What a socket is used for.
+/// The purpose of a socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Use {
     /// Accepted on an MQ listener.
@@ -40,19 +42,19 @@ pub(crate) struct Descriptors {
 struct State {
     limit: u64,
     segments: u64,
-    /// By [`Use`].
+    /// The number of open sockets, indexed by [`Use`].
     used: [u64; 3],
     refused: u64,
 }
 
-/// The budget's figures.
+/// Statistics of the descriptor budget.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Usage {
     pub(crate) limit: u64,
-    /// Sockets that may be open.
+    /// The number of sockets that may be open.
     pub(crate) capacity: u64,
     pub(crate) used: u64,
-    /// Connections refused for lack of descriptors since the start.
+    /// The number of connections refused for lack of descriptors since startup.
     pub(crate) refused: u64,
 }
 
@@ -72,12 +74,14 @@ impl State {
         (self.limit / 32).clamp(2, OVERFLOW_MAX)
     }
 
-    /// Never zero: a store that has used up the limit can only shrink if somebody drains it.
+    /// Returns the number of sockets that may be open. Never zero, because a store that has used up the limit
+    /// can shrink only if clients drain it.
     fn capacity(&self) -> u64 {
         self.limit.saturating_sub(self.reserve() + self.overflow() + self.segments).max(8)
     }
 
-    /// Sockets that this listener may have. The other listener keeps an eighth, so that neither can lock the other out.
+    /// Returns the number of sockets that this listener may have. An eighth is reserved for the other
+    /// listener, so that neither can lock the other out.
     fn share(&self, kind: Use) -> u64 {
         let [mq, devices, own] = self.used;
         let other = if kind == Use::Mq { devices } else { mq };
@@ -93,11 +97,13 @@ impl Descriptors {
         Self { state: Mutex::new(state), released: Notify::const_new() }
     }
 
-    /// Raises the limit of open files as far as this many sockets need and the system allows, and budgets with the result.
+    /// Raises the open file limit as far as `sockets` requires and the system allows, and uses the result as
+    /// the budget.
     pub(crate) fn use_process_limit(&self, sockets: u64) {
         let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
         let current = current.unwrap_or(u64::MAX);
-        // Twice: sockets that have not identified themselves, and the store's segments, need descriptors too.
+        // Double the number, because sockets that have not logged in and the store's segments need
+        // descriptors too.
         let raised = (2 * (sockets + RESERVE_MAX)).min(maximum.unwrap_or(u64::MAX)).max(current);
         let outcome = setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum });
         self.state().limit = outcome.map_or(current, |()| raised);
@@ -108,13 +114,13 @@ impl Descriptors {
         self.state().segments = segments;
     }
 
-    /// The most connections that the admin listener may take from the reserve.
+    /// Returns the maximum number of connections that the admin listener may take from the reserve.
     pub(crate) fn admin_connections_max(&self) -> usize {
         let state = self.state();
         if state.reserve() == RESERVE_MAX { usize::MAX } else { (state.reserve() / 4) as usize }
     }
 
-    /// Takes a slot, unless even the overflow is used up.
+    /// Takes a slot, or returns `None` if both the listener's share and its overflow are used up.
     pub(crate) fn take(&'static self, kind: Use) -> Option<Slot> {
         let mut state = self.state();
         let fits = kind == Use::Own || state.used[kind as usize] < state.share(kind) + state.overflow() / 2;
@@ -135,7 +141,7 @@ impl Descriptors {
         }
     }
 
-    /// Whether a listener has more than its share, not counting `evictable` sockets.
+    /// Returns `true` if a listener exceeds its share, not counting `evictable` sockets.
     pub(crate) fn is_exceeded(&self, kind: Use, evictable: u64) -> bool {
         let state = self.state();
         state.used[kind as usize].saturating_sub(evictable) > state.share(kind)

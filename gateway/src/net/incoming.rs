@@ -1,8 +1,9 @@
-//! The memory budget for messages that are being received, shared by all listeners (capacity.md#incoming-messages).
+//! The memory budget for messages that are being received, shared by all listeners
+//! (capacity.md#incoming-messages).
 //!
-//! Bytes count as they arrive, so a silent upload costs only what it has sent. An upload may grow only while the whole of it
-//! would fit next to the bytes of the others. The upload that grew last can therefore always finish, and partial messages
-//! cannot deadlock.
+//! Bytes are charged as they arrive, so an idle upload costs only what it has sent. An upload may grow only
+//! while its full length would fit alongside the other uploads' bytes. The upload that grew last can
+//! therefore always finish, and partial messages cannot deadlock.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -12,19 +13,20 @@ use tokio::sync::Notify;
 use crate::clock;
 use crate::report::IncomingReport;
 
-/// Messages up to this length are counted but never wait: they need little more memory than one read.
+/// Messages up to this length are charged but never wait, because they need little more memory than one read.
 const SHORT_BYTES_MAX: usize = 128 * 1024;
-/// The fraction of the budget that others may hold while the longest messages are received.
+/// The divisor for the reserve: the part of the budget that other uploads may hold while the longest messages
+/// are received.
 const RESERVE_SHARES: usize = 8;
-/// An upload makes progress each time this many bytes have arrived.
+/// The number of received bytes that counts as progress.
 const PROGRESS_BYTES: usize = 1024;
-/// Uploads that hold less are not worth ending early for the sake of others.
+/// The minimum size of a stalled upload that is aborted early when others wait for memory.
 const EVICTED_BYTES_MIN: usize = 16 * 1024;
-/// Smaller releases wake nobody. Waiting uploads notice them within [`RECHECK`].
+/// The minimum size of a release that wakes waiting uploads. They notice smaller ones within [`RECHECK`].
 const WAKING_BYTES_MIN: usize = 64 * 1024;
 const RECHECK: Duration = Duration::from_millis(500);
 
-/// The budget. Clones share it.
+/// A handle to the memory budget. Clones share the same budget.
 #[derive(Debug, Clone)]
 pub(crate) struct IncomingBudget(Arc<Shared>);
 
@@ -39,14 +41,14 @@ struct Shared {
 /// The kind of sender, which decides how long its upload may wait.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Sender {
-    /// Devices retry automatically, so they get a prompt answer.
+    /// Devices retry automatically, so they are refused promptly.
     Device,
     /// MQ applications, queue managers and peers expect flow control, and many treat a refusal as an error.
     Server,
 }
 
 impl Sender {
-    /// How long it waits for memory before it is refused.
+    /// Returns how long an upload waits for memory before it is refused.
     fn wait_max(self) -> Duration {
         Duration::from_secs(match self {
             Self::Device => 5,
@@ -55,7 +57,7 @@ impl Sender {
         })
     }
 
-    /// How long it may make no progress while others wait.
+    /// Returns how long an upload may make no progress while others wait for memory.
     pub(crate) fn contended_stall_max(self) -> Duration {
         Duration::from_secs(match self {
             Self::Device => 3,
@@ -64,7 +66,7 @@ impl Sender {
     }
 }
 
-/// Why an upload must end.
+/// The reason an upload is aborted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum UploadError {
     #[error("the memory for incoming messages ([limits] incoming_bytes_max) is in use; retry later")]
@@ -77,7 +79,7 @@ pub(crate) enum UploadError {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Partial {
     pub(crate) received: usize,
-    /// The length that it will have when it is complete, as far as that is known.
+    /// The length of the complete message, as far as it is known.
     pub(crate) expected: usize,
 }
 
@@ -98,9 +100,9 @@ pub(crate) struct Upload {
 
 #[derive(Debug)]
 enum State {
-    /// No message is incomplete, or the connection has paused its reads for another reason.
+    /// No message is partly received, or the connection has paused its reads for another reason.
     Idle,
-    /// `received` bytes had arrived at the time of the last progress.
+    /// A message is being received. `received` is its length at the time of the last progress.
     Receiving {
         progressed: Instant,
         received: usize,
@@ -133,14 +135,16 @@ impl IncomingBudget {
         *self.usage()
     }
 
-    /// Returns whether an upload waits for memory.
+    /// Returns `true` if any upload is waiting for memory.
     pub(crate) fn is_contended(&self) -> bool {
         self.usage().waiting > 0
     }
 
-    /// Returns whether a message of this length can be completed while others hold `others` bytes. It leaves twice its length
-    /// free, up to half the budget, for the copy that joins it and for shorter messages. One that is too long for that fits
-    /// once the others hold no more than the reserve.
+    /// Returns whether a message of this length can be completed while other uploads hold `others` bytes.
+    ///
+    /// The message must leave twice its length free, up to half the budget, for the copy that reassembles it
+    /// and for shorter messages. A message too long for that rule fits once the others hold no more than the
+    /// reserve.
     fn fits(&self, length: usize, others: usize) -> bool {
         let reserve = self.0.bytes_max / RESERVE_SHARES;
         let spare = length.saturating_mul(2).min(self.0.bytes_max / 2);
@@ -191,8 +195,9 @@ impl Drop for Charge {
 }
 
 impl Upload {
-    /// Counts the buffered input, and returns whether the connection may read. `wants_input` is false while it has another
-    /// reason not to. Call this before each read, and wait for [`Upload::watch`] concurrently with the read.
+    /// Counts the buffered input, and returns whether the connection may read. `wants_input` is `false` if
+    /// reads are paused for another reason. Call this before each read, and await [`Upload::watch`]
+    /// concurrently with the read.
     pub(crate) fn may_read(&mut self, partial: Partial, wants_input: bool) -> bool {
         let is_counted = self.charge.try_set(partial);
         let state = match self.state {
@@ -210,7 +215,8 @@ impl Upload {
         wants_input && is_counted
     }
 
-    /// Returns `Ok` when a waiting upload may continue, and an error when the upload must end. Cancel safe.
+    /// Returns `Ok` when a waiting upload may continue, and an error when the upload must be aborted. Cancel
+    /// safe.
     pub(crate) async fn watch(&mut self) -> Result<(), UploadError> {
         // Boxed, so that idle connections reserve no space for the timers.
         let outcome = match self.state {
@@ -238,8 +244,8 @@ impl Upload {
         }
     }
 
-    /// Records that a message of this length is complete. A long one counts until the returned charge is dropped, which the
-    /// caller does once the message is stored or refused.
+    /// Records that a message of this length is complete. A long one counts until the returned charge is
+    /// dropped, which the caller does once the message is stored or refused.
     pub(crate) fn complete(&mut self, bytes: usize) -> Option<Charge> {
         self.enter(State::Idle);
         (bytes > SHORT_BYTES_MAX).then(|| {

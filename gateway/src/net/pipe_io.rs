@@ -21,14 +21,14 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
 pub(crate) struct PipeIo {
     pipe: Pipe,
     stall_max: Duration,
-    /// Runs while a write makes no progress.
+    /// The timer that runs while a write makes no progress.
     stalled: Option<Pin<Box<Sleep>>>,
     stall: Stall,
     receipt: Receipt,
     is_shut_down: bool,
 }
 
-/// Reports whether a peer read everything before it closed a pipe that a library owns.
+/// Reports whether the peer read all output before it closed a pipe that a library owns.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Receipt(Arc<ReceiptState>);
 
@@ -39,7 +39,7 @@ struct ReceiptState {
 }
 
 impl Receipt {
-    /// Sets whether to find out, for which a shutdown waits for the peer's.
+    /// Sets whether a receipt is requested. If so, a shutdown waits for the peer to close its side.
     pub(crate) fn request(&self, is_requested: bool) {
         self.0.is_requested.store(is_requested, Ordering::Relaxed);
     }

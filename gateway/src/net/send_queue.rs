@@ -1,5 +1,5 @@
-//! Asks the kernel how much of what was written has reached the peer. A completed write says nothing about that, because
-//! socket buffers hold minutes of data for a slow link.
+//! Queries the kernel for how much written data has reached the peer. A completed write does not show this,
+//! because socket buffers can hold minutes of data for a slow link.
 
 use std::io::{self, Read};
 use std::net::{IpAddr, SocketAddr};
@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::TcpStream;
 
-/// From sock_diag(7) and netlink(7).
+/// Constants from sock_diag(7) and netlink(7).
 const AF_NETLINK: i32 = 16;
 const NETLINK_SOCK_DIAG: i32 = 4;
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
@@ -16,11 +16,11 @@ const REQUEST_BYTES: u32 = 72;
 /// The offset of `idiag_wqueue` in a response.
 const WQUEUE_OFFSET: usize = 76;
 
-/// A queue of up to this length counts as empty: it can hold the response to a ping, or the end of the stream.
+/// The send queue length that still counts as empty. It allows for a ping response or the end of the stream.
 const EMPTY_BYTES_MAX: u32 = 32;
-/// The bytes that a peer must accept between two checks of a blocked write.
+/// The minimum number of bytes that a peer must accept between two checks of a blocked write.
 const PROGRESS_BYTES_MIN: u32 = 1024;
-/// How many checks in a row a peer that sends but does not read survives.
+/// The maximum number of consecutive timeout extensions for a peer that sends but does not read.
 const EXCUSES_MAX: u8 = 8;
 
 /// Identifies the send queue of a TCP connection.
@@ -35,7 +35,8 @@ impl SendQueue {
         Some(Self { local: socket.local_addr().ok()?, peer: socket.peer_addr().ok()? })
     }
 
-    /// Returns the bytes that the peer's TCP has not acknowledged, if there are any and the kernel reports them.
+    /// Returns the number of bytes that the peer's TCP has not acknowledged, if there are any and the kernel
+    /// reports them.
     pub(crate) fn backlog(self) -> Option<u32> {
         self.query().ok().filter(|bytes| *bytes > EMPTY_BYTES_MAX)
     }
@@ -65,7 +66,8 @@ impl SendQueue {
         netlink.send(&request.concat())?;
         let mut response = [0; 256];
         let length = netlink.read(&mut response)?;
-        // Without the connection the response is an error, or describes the listener, whose peer port is 0.
+        // If the connection no longer exists, the response is an error or describes the listener, whose peer
+        // port is 0.
         let is_found = response[4..6] == SOCK_DIAG_BY_FAMILY.to_ne_bytes()
             && response[22..24] == self.peer.port().to_be_bytes();
         let bytes =
@@ -74,8 +76,8 @@ impl SendQueue {
     }
 }
 
-/// Returns whether a peer that has ended its stream had read all that was written. A socket that is closed with unread
-/// data, or receives more afterwards, resets the connection.
+/// Returns `true` if a peer that has closed its stream had read all output. This is detectable because a
+/// socket that is closed with unread data, or receives more afterwards, resets the connection.
 pub(super) fn was_read_to_the_end(socket: Option<&TcpStream>) -> bool {
     socket.is_none_or(|socket| {
         SendQueue::of(socket).and_then(SendQueue::backlog).is_none()
@@ -83,8 +85,8 @@ pub(super) fn was_read_to_the_end(socket: Option<&TcpStream>) -> bool {
     })
 }
 
-/// Tells a slow reader from a stalled one while a write is blocked. The socket becomes writable only when a third of its
-/// buffer has drained.
+/// Distinguishes a slow reader from a stalled one while a write is blocked. Readiness is not enough, because
+/// the socket becomes writable only when a third of its buffer has drained.
 #[derive(Debug, Default)]
 pub(super) struct Stall {
     backlog: Option<u32>,
@@ -92,7 +94,8 @@ pub(super) struct Stall {
 }
 
 impl Stall {
-    /// Returns whether to wait for another period. `has_input` is whether the peer has sent anything meanwhile.
+    /// Returns whether to extend the write timeout by another period. `has_input` is whether the peer has
+    /// sent anything meanwhile.
     pub(super) fn is_excused(&mut self, socket: Option<&TcpStream>, has_input: bool) -> bool {
         let backlog = socket.and_then(SendQueue::of).and_then(SendQueue::backlog);
         let before = std::mem::replace(&mut self.backlog, backlog);

@@ -21,11 +21,13 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The nice value that handshake threads add to the service's.
 const HANDSHAKE_NICENESS: i32 = 10;
 
-/// Handshakes cost a hundred times as much as a request, and a fleet reconnects all at once. They run at a lower priority on
-/// their own threads, so that established connections do not queue behind them.
+/// The runtime for incoming handshakes. A handshake costs a hundred times as much as a request, and a fleet
+/// reconnects all at once. Handshakes therefore run on their own threads at a lower priority, so that they do
+/// not delay established connections.
 static HANDSHAKES: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
     let lower_priority = || {
-        // Elsewhere the value belongs to the whole process. If this fails, handshakes merely compete on equal terms.
+        // On other systems, the nice value applies to the whole process. If the call fails, handshakes just
+        // run at normal priority.
         if cfg!(target_os = "linux") {
             let _ = rustix::process::nice(HANDSHAKE_NICENESS);
         }
@@ -37,7 +39,7 @@ static HANDSHAKES: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
         .build()
 });
 
-/// Handshakes of MQ clients, partners and devices: full, resumed and failed.
+/// The counts of full, resumed and failed handshakes of MQ clients, channel partners and devices.
 static COUNTS: [AtomicU64; 3] = [const { AtomicU64::new(0) }; 3];
 
 /// Returns the numbers of full, resumed and failed handshakes.
@@ -78,10 +80,10 @@ pub(crate) struct Certificates {
 
 #[derive(Debug, Clone)]
 struct Watched {
-    /// The section that uses the files.
+    /// The configuration section that uses the files.
     user: String,
     files: Arc<dyn Reload>,
-    /// Why the last reload failed.
+    /// The error of the last reload, if it failed.
     error: Option<FileError>,
 }
 
@@ -96,7 +98,8 @@ impl Certificates {
             loaded.watch(format!("[{section}]"), acceptor.clone());
             Ok(Some(acceptor))
         };
-        // The channel's SSLCAUTH decides, and the channel is named only after the handshake.
+        // The client certificate is optional here, because the channel's SSLCAUTH decides, and the channel is
+        // known only after the handshake.
         let mq = acceptor(QueueManager::NAME, false)?;
         let devices = acceptor(Devices::NAME, config.devices.require_certificate)?;
         let mqtt = acceptor(Mqtt::NAME, config.devices.require_certificate)?;
@@ -105,7 +108,7 @@ impl Certificates {
         if config.tls.ca_file.is_some() || config.peers.iter().any(|peer| peer.tls) {
             loaded.outbound().context("[tls]")?;
         } else if config.tls.outgoing_cert_file.is_some()
-            // A system without CAs is no error yet, because each source may have its own.
+            // Missing system CAs are not an error here, because each source may have its own.
             && let Err(error @ FileError::Invalid { .. }) = loaded.outbound()
         {
             return Err(error).context("[tls]");
@@ -113,7 +116,8 @@ impl Certificates {
         Ok(Self { mq, devices, mqtt, http, admin, ..loaded })
     }
 
-    /// Returns the connector for sender channels and peers. It is loaded on first use, which may read the system's CAs.
+    /// Returns the connector for sender channels and peers. It is loaded on first use, which may read the
+    /// system's CAs.
     pub(crate) fn outbound(&self) -> Result<Connector, FileError> {
         if let Some(connector) = self.outbound.get() {
             return Ok(connector.clone());
@@ -126,12 +130,13 @@ impl Certificates {
         Ok(self.outbound.get_or_init(register).clone())
     }
 
-    /// Includes further files in reloads and in `status`.
+    /// Registers more certificate files for reloading and for `status`.
     pub(crate) fn watch(&self, user: impl Into<String>, files: impl Reload + 'static) {
         self.watched().push(Watched { user: user.into(), files: Arc::new(files), error: None });
     }
 
-    /// Reads all files again. Returns a line for each set that changed, or the errors of those that stay as they were.
+    /// Rereads all files. Returns a line for each set that changed, or an error for the sets that could not
+    /// be reloaded.
     pub(crate) async fn reload(self: &Arc<Self>) -> anyhow::Result<Vec<String>> {
         let (this, watched) = (Arc::clone(self), self.watched().clone());
         if watched.is_empty() {
@@ -186,7 +191,7 @@ impl Certificates {
 
     /// Describes the files that could not be reloaded.
     pub(crate) fn errors(&self) -> Vec<String> {
-        // Listeners often share their files.
+        // Group by error, because listeners often share their files.
         let mut users_by_error: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for Watched { user, error, .. } in self.watched().iter() {
             if let Some(error) = error {
@@ -200,7 +205,8 @@ impl Certificates {
         users_by_error.into_iter().map(describe).collect()
     }
 
-    /// Returns what is wrong with the files in use, the most serious first. Listeners often share their files.
+    /// Returns the problems found in the files in use, most serious first. Duplicates are removed, because
+    /// listeners often share files.
     pub(crate) fn findings(&self) -> Vec<Finding> {
         let watched = self.watched().clone();
         let mut all: Vec<_> = watched.iter().flat_map(|watched| watched.files.findings()).collect();
@@ -209,7 +215,7 @@ impl Certificates {
         all
     }
 
-    /// Returns the certificates in use, one for each file.
+    /// Returns the expiry of the certificates in use, the earliest for each file.
     pub(crate) fn expiries(&self) -> Vec<Expiry> {
         let mut all: Vec<_> = self.watched().iter().flat_map(|watched| watched.files.expiries()).collect();
         all.sort_by_key(|expiry| (expiry.file.clone(), expiry.certificate.not_after));

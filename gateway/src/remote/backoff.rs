@@ -1,36 +1,36 @@
-//! Waits between tries: 1, 2, 4 ... 60 seconds, each a little different from source to source, so that a fleet of gateways
-//! does not come back in one moment.
+//! Exponential backoff for retries: 1, 2, 4 ... 60 seconds. The jitter differs between sources, so that many
+//! gateways do not reconnect at the same moment.
 
 use std::time::Duration;
 
 const FIRST: Duration = Duration::from_secs(1);
 const LONGEST: Duration = Duration::from_secs(60);
 
-/// How often it was tried in vain.
+/// The retry state of one source.
 #[derive(Debug, Clone)]
 pub(crate) struct Backoff {
     tries: u32,
-    /// Differs from source to source, and between gateways that call theirs the same.
+    /// The jitter state. It differs between sources, and between gateways whose sources have the same name.
     seed: u64,
 }
 
 impl Backoff {
-    /// For a source with this name, of the gateway with this store.
+    /// Creates a backoff whose jitter is seeded from the source's name and the store identity.
     pub(crate) fn new(name: &str, store: &[u8; 16]) -> Self {
         Self { tries: 0, seed: mqe::digest(&[store, name.as_bytes()].concat()) }
     }
 
-    /// It worked: the next wait is the first one again.
+    /// Resets the delay after a success.
     pub(crate) fn reset(&mut self) {
         self.tries = 0;
     }
 
-    /// The next wait.
+    /// Returns the next delay.
     pub(crate) fn next(&mut self) -> Duration {
         let wait = FIRST.saturating_mul(1 << self.tries.min(6)).min(LONGEST);
         self.tries = self.tries.saturating_add(1);
         self.seed = self.seed.wrapping_mul(0x5851_F42D_4C95_7F2D).wrapping_add(1);
-        // Up to an eighth less.
+        // Subtract up to an eighth as jitter.
         wait - wait * (self.seed >> 48) as u32 / (8 * 0x1_0000)
     }
 }

@@ -15,16 +15,17 @@ use crate::settings::{Address, Config, SourceSection};
 pub(crate) struct Endpoint {
     /// The channel, host, port and the channel's limits.
     pub(crate) options: ConnectOptions,
-    /// `None` is a connection without TLS.
+    /// The cipher spec, or `None` for a connection without TLS.
     pub(crate) cipher: Option<CipherSpec>,
     peer_name: Option<PeerName>,
     sni: Sni,
-    /// The entry of the CCDT that it comes from.
+    /// The CCDT entry that this address comes from, if any.
     pub(super) entry: Option<CcdtEntry>,
 }
 
 impl Endpoint {
-    /// Returns a source's addresses in the order in which they are tried. The source's keys override those of a CCDT.
+    /// Returns a source's addresses in the order in which they are tried. The source's keys override those of
+    /// a CCDT.
     pub(crate) fn all_of(source: &SourceSection) -> anyhow::Result<Vec<Self>> {
         let cipher: Option<CipherSpec> = unless_empty(&source.cipher_spec).context("cipher_spec")?;
         let peer_name: Option<PeerName> = unless_empty(&source.peer_name).context("peer_name")?;

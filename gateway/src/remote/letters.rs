@@ -1,5 +1,5 @@
-//! What goes into the queue manager in the unit of work of a batch beside its messages: dead letters, and the reports that
-//! senders want of arrivals and exceptions.
+//! Puts dead letters, and requested arrival and exception reports, to a remote queue manager in a batch's
+//! unit of work.
 
 use mq_client::ClientError;
 use mq_wire::{
@@ -14,17 +14,17 @@ use crate::core::{
     Command, CoreHandle, DeadLetter, Lane, OutboxCommand, RefusedBy, Stopped, dead_letter_message,
 };
 
-/// The dead-letter queue, opened when it is first needed.
+/// Puts dead letters and reports. Opens the dead-letter queue on first use.
 #[derive(Debug)]
 pub(crate) struct Letters {
     queue: Option<QName>,
-    /// Its handle, and whether the message's own context may be set.
+    /// The dead-letter queue's handle, and whether the message's own context may be set.
     handle: Option<(i32, bool)>,
     /// The reports dropped in the open unit of work.
     dropped: Vec<DroppedReport>,
 }
 
-/// Why a dead letter or report was not put.
+/// The reason a dead letter or report was not put.
 #[derive(Debug)]
 pub(crate) struct Refusal {
     pub(crate) reason: Reason,
@@ -42,7 +42,8 @@ impl Letters {
         Self { queue, handle: None, dropped: Vec::new() }
     }
 
-    /// Counts the dropped reports durably. This precedes MQCMIT, so a crash can count a report twice but never miss it.
+    /// Counts the dropped reports durably. This precedes MQCMIT, so a crash can count a report twice but
+    /// never miss it.
     pub(crate) async fn count_dropped(&mut self, core: &CoreHandle) -> Result<(), Stopped> {
         if self.dropped.is_empty() {
             return Ok(());
@@ -58,8 +59,8 @@ impl Letters {
         self.dropped.clear();
     }
 
-    /// Puts a dead letter and the requested exception report, or only the report if the message is to be discarded. After a
-    /// refusal nothing has been put, and the message must be kept.
+    /// Puts a dead letter and the requested exception report, or only the report if the message is to be
+    /// discarded. After a refusal nothing has been put, and the message must be kept.
     pub(crate) async fn put(
         &mut self,
         link: &mut Link,
@@ -83,8 +84,8 @@ impl Letters {
         Ok(None)
     }
 
-    /// Puts a report, or drops it if no queue accepts it. A persistent report is not dropped while either refusal is temporary:
-    /// that is [`Failed::Refused`], and the caller retries.
+    /// Puts a report, or drops it if no queue accepts it. If a persistent report is refused temporarily by
+    /// either queue, returns [`Failed::Refused`] instead, and the caller retries.
     pub(crate) async fn report(&mut self, link: &mut Link, report: ReportMessage) -> Result<(), Failed> {
         let Some(Refusal { reason, why, .. }) = self.try_report(link, &report).await? else { return Ok(()) };
         if is_temporary(reason) && report.md.persistence == Persistence::PERSISTENT {
@@ -94,8 +95,9 @@ impl Letters {
         Ok(())
     }
 
-    /// Puts a report to its reply-to queue, or else to the dead-letter queue. A refusal has a temporary reason if either queue gave
-    /// one. A report that has inherited MQRO_DISCARD_MSG is dropped instead.
+    /// Puts a report to its reply-to queue, or else to the dead-letter queue. If both refuse it, returns the
+    /// refusal, preferring a temporary reason. A report that has inherited MQRO_DISCARD_MSG is dropped
+    /// instead.
     pub(crate) async fn try_report(
         &mut self,
         link: &mut Link,
@@ -123,7 +125,7 @@ impl Letters {
         Ok(Some(Refusal { reason, why, by: RefusedBy::ReportQueues }))
     }
 
-    /// Puts a letter; why not, if the queue does not take it.
+    /// Puts a dead letter. Returns the reason if the dead-letter queue refuses it.
     async fn letter(
         &mut self,
         link: &mut Link,
@@ -159,7 +161,8 @@ fn refusal(error: ClientError, queue: QName) -> Result<Option<(Reason, String)>,
     }
 }
 
-/// Opens the dead-letter queue; without the right to set all context the letters have that of the channel's user.
+/// Opens the dead-letter queue. Without the authority to set all context, dead letters get the context of the
+/// channel's user.
 async fn open(link: &mut Link, queue: QName) -> Result<(i32, bool), Failed> {
     match link.open(queue, OpenOptions::OUTPUT | OpenOptions::SET_ALL_CONTEXT).await {
         Err(Failed::Refused(Reason::NOT_AUTHORIZED, _)) => {

@@ -1,4 +1,4 @@
-//! A connection to the queue manager of a source: made, checked and introduced; and what errors on it mean for the source.
+//! Connects to a source's queue manager, checks its identity, and classifies errors on the connection.
 
 use mq_client::{ClientError, ConnectOptions, Connection};
 use mq_wire::{CloseOptions, Mqod, ObjectName, ObjectType, OpenOptions, QMgrName, QName, Reason, Selector};
@@ -6,33 +6,34 @@ use mq_wire::{CloseOptions, Mqod, ObjectName, ObjectType, OpenOptions, QMgrName,
 use super::settings::RemoteSettings;
 use crate::net;
 
-/// A connection, and who is at its other end.
+/// A connection to a remote queue manager, with that queue manager's identity.
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) connection: Connection,
     pub(crate) q_mgr: QMgrName,
-    /// The queue manager's identifier: never that of another one, also not of a copy with the same name.
+    /// The queue manager's unique identifier. It differs even from that of a copy with the same name.
     pub(crate) q_mgr_id: String,
     pub(crate) dead_letter_queue: Option<QName>,
-    /// Where it is.
+    /// The address that was connected to.
     pub(crate) address: String,
 }
 
-/// Why something could not be done on a connection.
+/// An error from a call to the remote queue manager.
 #[derive(Debug)]
 pub(crate) enum Failed {
-    /// The connection is gone, or the queue manager is going: connect again later.
+    /// The connection is lost, or the queue manager is stopping. Reconnect later.
     Gone(String),
-    /// The call was refused; the connection is good.
+    /// The call was refused, but the connection is still usable.
     Refused(Reason, String),
-    /// The unit of work is full (2024) or was backed out (2003). No single message is at fault: all of it is done again.
+    /// The unit of work is full (2024) or was backed out (2003). No single message is at fault, so the whole
+    /// unit is retried.
     Unit(Reason, String),
-    /// Whether the unit of work was committed is not known: connect again, and look.
+    /// The outcome of the commit is unknown. Reconnect and check.
     Unknown(String),
 }
 
 impl Failed {
-    /// The same for people.
+    /// Returns the error's description.
     pub(crate) fn why(&self) -> &str {
         match self {
             Self::Gone(why) | Self::Refused(_, why) | Self::Unit(_, why) | Self::Unknown(why) => why,
@@ -45,7 +46,7 @@ impl From<ClientError> for Failed {
         let (reason, why) = (error.reason(), error.to_string());
         match error {
             ClientError::OutcomeUnknown { .. } => Self::Unknown(why),
-            // Controlled and immediate shutdown: what is asked now and later ends like that.
+            // In both a controlled and an immediate shutdown, this and all later calls fail in this way.
             _ if is_ending(reason) => Self::Gone(why),
             ClientError::Call { reason: Reason::BACKED_OUT | Reason::SYNCPOINT_LIMIT_REACHED, .. } => {
                 Self::Unit(reason, why)
@@ -57,12 +58,13 @@ impl From<ClientError> for Failed {
     }
 }
 
-/// Whether a reason says that the queue manager or the connection ends.
+/// Returns `true` if the reason code means that the queue manager is stopping or the connection is closing or
+/// broken.
 fn is_ending(reason: Reason) -> bool {
     is_shutdown(reason) || reason == Reason::CONNECTION_BROKEN
 }
 
-/// Whether a reason says that the queue manager ends, or this connection of it, in order.
+/// Returns `true` if the reason code means an orderly shutdown of the queue manager or of this connection.
 pub(crate) fn is_shutdown(reason: Reason) -> bool {
     matches!(
         reason,
@@ -74,7 +76,8 @@ pub(crate) fn is_shutdown(reason: Reason) -> bool {
 }
 
 impl Link {
-    /// Connects to the first address that answers and has the right queue manager. The error names all that were tried.
+    /// Connects to the first address that responds and has the expected queue manager. The error lists every
+    /// address tried.
     pub(crate) async fn connect(settings: &RemoteSettings, asynchronous_puts: bool) -> Result<Self, String> {
         let mut wrong = Vec::new();
         for address in &settings.endpoints {
@@ -96,7 +99,7 @@ impl Link {
         Err(wrong.join("; "))
     }
 
-    /// Inquires who the queue manager is.
+    /// Wraps a connection, and inquires the queue manager's name, identifier and dead-letter queue.
     pub(crate) async fn introduced(mut connection: Connection, address: String) -> Result<Self, String> {
         let od = Mqod { object_type: ObjectType::Q_MGR, ..Mqod::default() };
         let asking = OpenOptions::INQUIRE | OpenOptions::FAIL_IF_QUIESCING;
@@ -120,14 +123,15 @@ impl Link {
         let dead_letter_queue = dead_letter_queue.and_then(|name| QName::new(&name).ok());
         let q_mgr_id =
             text(48..96).filter(|id| !id.is_empty()).ok_or("the queue manager reported no identifier")?;
-        // The reply to MQCONN may only repeat the name that was asked for, which can be blank.
+        // Use the inquired name, because the MQCONN reply may only echo the requested one, which can be
+        // blank.
         let q_mgr = text(96..144)
             .and_then(|name| QMgrName::new(&name).ok())
             .ok_or("the queue manager reported no name")?;
         Ok(Self { connection, q_mgr, q_mgr_id, dead_letter_queue, address })
     }
 
-    /// MQOPEN of a queue.
+    /// Opens a queue with MQOPEN, and returns its handle.
     pub(crate) async fn open(&mut self, queue: QName, options: OpenOptions) -> Result<i32, Failed> {
         let od = Mqod { object_name: ObjectName::from(queue), ..Mqod::default() };
         let opened = self.connection.open(od, options | OpenOptions::FAIL_IF_QUIESCING).await;
@@ -138,7 +142,7 @@ impl Link {
     }
 }
 
-/// Returns whether the queue manager speaks protocol level 9 or later, which introduced message properties.
+/// Returns whether the queue manager supports protocol level 9 or later, which introduced message properties.
 pub(crate) fn supports_properties(connection: &Connection) -> bool {
     connection.terms().fap_level >= 9
 }

@@ -16,7 +16,8 @@ const TEMPORARY_ON_IBM_MQ: [i32; 10] = [
     2561, // MQRC_DATA_SET_NOT_AVAILABLE
 ];
 
-/// Whether the same put may succeed later, because the reason is a state of the queue or queue manager.
+/// Returns `true` if the same put may succeed later, because the reason is a state of the queue or queue
+/// manager.
 pub(crate) fn is_temporary(reason: Reason) -> bool {
     TEMPORARY_ON_IBM_MQ.contains(&reason.0)
         || matches!(

@@ -1,4 +1,4 @@
-//! What a source is told about its queue manager: the configuration with its defaults filled in.
+//! The settings for a source's remote queue manager: the configuration with its defaults filled in.
 
 use std::time::Duration;
 
@@ -10,27 +10,27 @@ use mqe_tls::Connector;
 use super::endpoint::{Endpoint, certificate_files};
 use crate::settings::{Config, MessageContext, PutsWhenStopped, SecretFile, SourceSection};
 
-/// How long connecting to one address may take, and any answer.
+/// The timeouts for connecting to one address, and for any reply.
 const CONNECT_MAX: Duration = Duration::from_secs(15);
 const REPLY_MAX: Duration = Duration::from_secs(60);
 
-/// What a source and its outbox are told.
+/// The settings of a remote source and its outbox.
 #[derive(Debug, Clone)]
 pub(crate) struct RemoteSettings {
     pub(crate) name: String,
-    /// Tried one after the other.
+    /// The addresses, in the order in which they are tried.
     pub(crate) endpoints: Vec<Endpoint>,
     /// The certificates, if any address uses TLS.
     pub(crate) connector: Option<Connector>,
-    /// The queue manager's name; none is any.
+    /// The expected queue manager name, or `None` to accept any.
     pub(crate) q_mgr: Option<QMgrName>,
     pub(crate) user: String,
-    /// The environment's password, for a source without a file.
+    /// The password from the environment, used if the source has no password file.
     password: Option<Password>,
     password_file: Option<SecretFile>,
     pub(crate) queue: QName,
     pub(crate) sync_queue: Option<QName>,
-    /// None: the queue manager's.
+    /// The dead-letter queue, or `None` to use the queue manager's default.
     pub(crate) dead_letter_queue: Option<QName>,
     pub(crate) wait: Duration,
     pub(crate) pipelined_gets: bool,
@@ -40,7 +40,7 @@ pub(crate) struct RemoteSettings {
 }
 
 impl RemoteSettings {
-    /// From the configuration; a file that cannot be read is an error.
+    /// Builds the settings from the configuration. Fails if a file cannot be read.
     pub(crate) fn of(config: &Config, source: &SourceSection) -> anyhow::Result<Self> {
         let password_file = source.password_file.as_deref().map(SecretFile::password);
         let password = std::env::var("MQ_PASSWORD").ok().filter(|_| !source.user.is_empty());
@@ -74,7 +74,7 @@ impl RemoteSettings {
         })
     }
 
-    /// How to connect to one of the addresses. Reads the password file again.
+    /// Returns the options for connecting to `endpoint`. Rereads the password file.
     pub(crate) fn connect_options(&self, endpoint: &Endpoint) -> (ConnectOptions, Option<TlsOptions>) {
         let of_file = self.password_file.as_ref().map(|file| Password::new(file.current()));
         let options = ConnectOptions {

@@ -1,9 +1,11 @@
-//! The sync message: one for each store, source and direction on the queue manager's sync queue, replaced in each unit of
-//! work. After a cut the number in it says whether the last unit of work was committed (exactly-once.md#device-to-mq).
+//! The sync message: one for each store, source and direction on the queue manager's sync queue, replaced in
+//! each unit of work. After a disconnect, its number shows whether the last unit of work was committed
+//! (exactly-once.md#device-to-mq).
 //!
-//! It is found by its CorrelId, and says in clear whose it is. The new one is put before the old one is taken away: the
-//! depth of a queue counts puts that are not committed and leaves out such gets (IBM MQ reference, CurrentQDepth), so a unit
-//! of work that is not finished shows as a depth above what can be browsed.
+//! The message is found by its CorrelId, and its body identifies its owner in full. The new message is put
+//! before the old one is removed. A queue's depth includes uncommitted puts and excludes uncommitted gets
+//! (IBM MQ reference, CurrentQDepth), so an unfinished unit of work shows as a depth above the number of
+//! browsable messages.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use mq_wire::{
@@ -15,21 +17,21 @@ use store::Id;
 
 use super::link::{Failed, Link};
 
-/// What the unit of work moves.
+/// The direction in which a unit of work moves messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SyncDirection {
-    /// Messages from its transmission queue.
+    /// Messages from the remote transmission queue.
     Source,
-    /// Messages of the outbox.
+    /// Messages from the outbox.
     Outbox,
 }
 
-/// Whose sync message it is.
+/// Identifies the owner of a sync message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SyncKey {
-    /// Identity of the store.
+    /// The store identity.
     pub(crate) store: [u8; 16],
-    /// Name of the source.
+    /// The source's name.
     pub(crate) source: String,
     pub(crate) direction: SyncDirection,
 }
@@ -44,7 +46,8 @@ impl SyncKey {
         }
     }
 
-    /// What it is found by: names its kind, and a digest of the rest.
+    /// Returns the CorrelId of the sync message: a direction tag, followed by digests of the store identity
+    /// and source name.
     pub(crate) fn correl_id(&self) -> CorrelId {
         let mut id = [0; 24];
         id[..4].copy_from_slice(&self.tag());
@@ -70,7 +73,8 @@ impl SyncKey {
         out.freeze()
     }
 
-    /// Number and entries, if it is this one's.
+    /// Decodes the number and entries from a body. Returns `None` if it is malformed or belongs to another
+    /// key.
     fn read(&self, body: &[u8]) -> Option<(u64, Vec<Id>)> {
         let mut rest = body.strip_prefix(&self.tag())?.strip_prefix(&[VERSION])?.strip_prefix(&self.store)?;
         let number = rest.try_get_u64().ok()?;
@@ -84,32 +88,32 @@ impl SyncKey {
     }
 }
 
-/// What was found on the sync queue.
+/// The result of looking up the sync message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Found {
-    /// The sync message: its number, and the entries that it names.
+    /// The sync message's number, and the entries that it lists.
     Message { number: u64, entries: Vec<Id> },
-    /// None, and something on the queue is uncommitted: it may be an old unit of work that has the message.
+    /// Not found, but the queue has uncommitted changes, so an old unit of work may hold the message.
     Unsettled,
-    /// None: it never was, or it was cleared.
+    /// Not found: the message never existed, or the queue was cleared.
     None,
-    /// One with its CorrelId that is not its own.
+    /// A message has the expected CorrelId, but belongs to another key.
     Foreign,
 }
 
-/// The sync queue, opened, and the message that is on it.
+/// An open sync queue, and the ids of this key's sync messages.
 #[derive(Debug)]
 pub(crate) struct SyncQueue {
     handle: i32,
     key: SyncKey,
-    /// The committed message.
+    /// The id of the committed sync message.
     current: Option<MsgId>,
-    /// The one that the open unit of work has put.
+    /// The id of the sync message that the open unit of work has put.
     next: Option<MsgId>,
 }
 
 impl SyncQueue {
-    /// Opens it: other stores and the other direction have it too.
+    /// Opens the queue for shared input, because other stores and the other direction use it too.
     pub(crate) async fn open(link: &mut Link, queue: QName, key: SyncKey) -> Result<Self, Failed> {
         let options =
             OpenOptions::INPUT_SHARED | OpenOptions::OUTPUT | OpenOptions::BROWSE | OpenOptions::INQUIRE;
@@ -126,19 +130,19 @@ impl SyncQueue {
         }
     }
 
-    /// Looks for the message.
+    /// Looks up the sync message.
     pub(crate) async fn find(&mut self, link: &mut Link) -> Result<Found, Failed> {
         match self.find_now(link).await? {
             Found::None if !self.is_settled(link).await? => Ok(Found::Unsettled),
-            // An old unit of work may have been committed since the first look. None can bring it after this one: it
-            // would have shown as unsettled.
+            // Browse again, because an old unit of work may have been committed since the first browse. None
+            // can add the message later, because the queue would have been unsettled.
             Found::None => self.find_now(link).await,
             found => Ok(found),
         }
     }
 
-    /// Browsed: a message that a unit of work has got cannot be. It is not got here, as that unit of work, left open by a cut,
-    /// would look like a queue that was cleared.
+    /// Browses for the sync message, which fails to find it while a unit of work holds it. A destructive get
+    /// is avoided, because its unit of work, if left open by a disconnect, would make the queue look cleared.
     async fn find_now(&mut self, link: &mut Link) -> Result<Found, Failed> {
         let md = Mqmd { correl_id: self.key.correl_id(), ..Mqmd::default() };
         let gmo = Self::matching(GetOptions::BROWSE_FIRST);
@@ -153,8 +157,8 @@ impl SyncQueue {
         })
     }
 
-    /// Puts the message with this number into the open unit of work, and takes the old one away. False if that was not
-    /// there: the unit of work must be backed out.
+    /// Puts a new sync message and removes the old one, in the open unit of work. Returns `false` if the old
+    /// one was missing, in which case the unit of work must be backed out.
     pub(crate) async fn replace(
         &mut self,
         link: &mut Link,
@@ -173,26 +177,28 @@ impl SyncQueue {
         let put = link.connection.put(self.handle, md, pmo, self.key.body(number, entries)).await?;
         self.next = Some(put.md.msg_id);
         let Some(current) = self.current else { return Ok(true) };
-        // A shared queue on z/OS has one index. With INDXTYPE(CORRELID) it finds a MsgId only together with the CorrelId.
+        // A shared queue on z/OS has one index. With INDXTYPE(CORRELID) it finds a MsgId only together with
+        // the CorrelId.
         let md = Mqmd { msg_id: current, correl_id: self.key.correl_id(), ..Mqmd::default() };
         let mut gmo = Self::matching(GetOptions::SYNCPOINT | GetOptions::ACCEPT_TRUNCATED_MSG);
         gmo.match_options |= MatchOptions::MSG_ID;
         Ok(link.connection.get(self.handle, md, gmo, 0).await?.is_some())
     }
 
-    /// The unit of work with the last [`Self::replace`] was committed.
+    /// Records that the unit of work with the last [`Self::replace`] was committed.
     pub(crate) fn committed(&mut self) {
         if let Some(next) = self.next.take() {
             self.current = Some(next);
         }
     }
 
-    /// It was backed out.
+    /// Records that the open unit of work was backed out.
     pub(crate) fn backed_out(&mut self) {
         self.next = None;
     }
 
-    /// Whether nothing on the queue is uncommitted: as many messages can be browsed as it has, before and after.
+    /// Returns `true` if the queue has no uncommitted changes: its depth before and after browsing equals the
+    /// number of messages browsed.
     async fn is_settled(&self, link: &mut Link) -> Result<bool, Failed> {
         let before = self.depth(link).await?;
         let mut found = 0;
@@ -209,7 +215,7 @@ impl SyncQueue {
         Ok(before == found && self.depth(link).await? == found)
     }
 
-    /// Messages on the queue, of everybody.
+    /// Returns the queue's depth, including the sync messages of other keys.
     pub(crate) async fn depth(&self, link: &mut Link) -> Result<i32, Failed> {
         let selectors = vec![Selector::IA_CURRENT_Q_DEPTH];
         let inquired = link.connection.inquire(self.handle, selectors, 0).await?;

@@ -1,18 +1,19 @@
-//! Adapts the size of a batch to what the queue manager accepts in one unit of work (MAXUMSGS, or the size of its log).
+//! Adapts the size of a batch to what the queue manager accepts in one unit of work (MAXUMSGS, or the size of
+//! its log).
 
 use mq_wire::Reason;
 
 use super::link::Failed;
 
-/// Commits after which a reduced limit is doubled, in case its cause is gone.
+/// The number of commits after which a reduced limit is doubled, in case its cause is gone.
 const COMMITS_BEFORE_GROWING: u32 = 1000;
 
-/// The most messages that a unit of work is to hold, beside the configured limit.
+/// A learned limit on the messages in a unit of work, applied in addition to the configured one.
 #[derive(Debug, Default)]
 pub(crate) struct UnitLimit {
     reduced: Option<usize>,
     commits: u32,
-    /// The last unit of work was backed out by the queue manager.
+    /// Whether the queue manager backed out the last unit of work.
     backed_out: bool,
 }
 
@@ -32,8 +33,8 @@ impl UnitLimit {
         }
     }
 
-    /// Records why a unit of work with this many messages failed, and halves the limit if the unit was too large. One
-    /// back-out can have any cause; a second one in a row suggests a full log.
+    /// Records why a unit of work with this many messages failed, and halves the limit if the unit was too
+    /// large. One back-out can have any cause; a second one in a row suggests a full log.
     pub(crate) fn failed(&mut self, source: &str, failed: &Failed, messages: usize) {
         let Failed::Unit(reason, _) = failed else { return };
         if *reason == Reason::BACKED_OUT && !std::mem::replace(&mut self.backed_out, true) {

@@ -1,4 +1,5 @@
-//! Keeps the generated references current. `MQE_UPDATE=1 cargo test -p mqe-gateway --lib references` rewrites them.
+//! Keeps the generated references current. `MQE_UPDATE=1 cargo test -p mqe-gateway --lib references` rewrites
+//! them.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -49,7 +50,7 @@ fn cli_reference_is_current() {
         command.get_subcommands().filter(|command| !command.is_hide_set() && command.get_name() != "help")
     }
     fn describe(command: &clap::Command, page: &mut String) {
-        // The values of environment variables are those of whoever runs the test.
+        // Hide the values of environment variables, because they depend on the user who runs the test.
         let mut shown = command.clone().mut_args(|arg| arg.hide_env_values(true));
         let name = command.get_bin_name().unwrap_or(command.get_name());
         writeln!(page, "\n## {name}\n\n```text\n{}\n```", shown.render_help().to_string().trim_end())

@@ -1,5 +1,5 @@
-//! The whole-system simulation (testing.md#simulation): a gateway, MQ applications, devices and an operator in one thread,
-//! on a simulated network with simulated time.
+//! The whole-system simulation (testing.md#simulation): a gateway, MQ applications, devices and an operator
+//! in one thread, on a simulated network with simulated time.
 //!
 //! ```text
 //!  applications ── [hq] ══ gateway ──┬── site0: SHOP0, DEV3, DEV6
@@ -7,8 +7,8 @@
 //!                          operator  └── site2: SHOP2, DEV5
 //! ```
 //!
-//! A seed chooses the configuration (`scenario`), the messages (`workload`) and the faults (`world`), and determines the run
-//! to the byte. The `model` then checks the `history` of the run.
+//! A seed chooses the configuration (`scenario`), the messages (`workload`) and the faults (`world`), and
+//! determines every byte of the run. The `model` then checks the `history` of the run.
 
 mod application;
 mod context;
@@ -50,12 +50,12 @@ use world::World;
 
 const SHORT_SEEDS: u64 = 60;
 const FULL_SEEDS: u64 = 5_000;
-/// A seed normally takes about a second.
+/// The real-time limit for one seed, which normally takes about a second.
 const SEED_DEADLINE: Duration = Duration::from_secs(300);
-/// The failures that are printed in full. The others get one line each.
+/// The number of failures that are printed in full. The others get one line each.
 const EXPLAINED_MAX: usize = 3;
 
-/// The wall clock of the simulation, if this thread is in one.
+/// Returns the simulated time since the Unix epoch, if this thread is in a simulation.
 pub(crate) fn since_1970() -> Option<Duration> {
     turmoil::since_epoch()
 }
@@ -116,7 +116,7 @@ fn explain(run: &Run, violation: &Violation) -> String {
     text
 }
 
-/// Names the events of a run that show which outcomes it reached.
+/// Returns the names of the outcome events in a run, for the coverage report.
 fn outcomes(run: &Run) -> Vec<String> {
     let name = |entry: &history::Entry| match &entry.event {
         Event::DeadLetter { reason, .. } => Some(format!("DeadLetter({reason})")),

@@ -37,9 +37,9 @@ use crate::settings::QueueAddress;
 
 const OPENAPI: &str = include_str!("../../../device-openapi.json");
 
-/// How long a rejection waits for the dead-letter queue.
+/// The maximum time that a reject request waits for the dead-letter queue.
 const REJECT_TIME_MAX: Duration = Duration::from_secs(30);
-/// When a device that is disabled or unknown should repeat its put.
+/// The retry delay for a put from a disabled or unknown device.
 const LOCKED_OUT_RETRY_MS: u32 = 60_000;
 
 pub(in crate::device) fn router(server: Arc<DeviceServer>, tracker: TaskTracker) -> Router {
@@ -58,8 +58,8 @@ pub(in crate::device) fn router(server: Arc<DeviceServer>, tracker: TaskTracker)
         .with_state(sessions)
 }
 
-/// Keeps out web pages that are not listed, whose requests a browser would send with the user's certificate or from inside
-/// the user's network, and keeps responses out of caches.
+/// Rejects requests from unlisted web origins, and disables caching of responses. A browser would send such
+/// requests with the user's certificate, or from inside the user's network.
 async fn guard(State(sessions): State<Arc<Sessions>>, request: Request, next: Next) -> Response {
     let is_listed = |origin: &HeaderValue| sessions.server.origins.iter().any(|listed| origin == listed);
     if let Some(origin) = request.headers().get(header::ORIGIN).filter(|origin| !is_listed(origin)) {
@@ -75,7 +75,7 @@ struct Problem {
     text: String,
     reason: Option<Reason>,
     retry_after_ms: u32,
-    /// Whether it refuses the device for now, and so says nothing about the request.
+    /// Whether the device itself is temporarily refused, regardless of the request's content.
     is_about_device: bool,
 }
 
@@ -136,7 +136,7 @@ struct Target {
     uid: String,
 }
 
-/// The device that a request is from, if its credentials are valid.
+/// The authenticated device that sent a request.
 struct Device {
     sessions: Arc<Sessions>,
     id: DeviceId,
@@ -169,7 +169,7 @@ impl FromRequestParts<Arc<Sessions>> for Device {
         let connection = parts.extensions.get::<Connection>().ok_or_else(unavailable)?;
         let caller = connection.origin.caller(&sessions.server, id)?;
         let device = Self { sessions: Arc::clone(sessions), id, token, caller, object: target.uid };
-        // Before any body is read.
+        // Authenticate before any of the body is read.
         device.call(Call::LogIn).await?;
         connection.logged_in.cancel();
         Ok(device)
@@ -206,12 +206,12 @@ async fn next(
     query: Result<Query<NextQuery>, QueryRejection>,
 ) -> Result<Response, Problem> {
     let wait_ms = query?.wait.saturating_mul(1_000).min(device.sessions.server.limits.wait_ms_max);
-    // A client sends its next request on a connection when it has read the previous response.
+    // A new request on a connection proves that the client has read the previous response.
     let name = device.id.name();
     let unsettled = connection.replace_repeated(None).filter(|(of, _)| *of == name).map(|(_, uid)| uid);
     Ok(match device.call(Call::Next(Duration::from_millis(wait_ms.into()), unsettled)).await? {
         Reply::Message(delivery) => {
-            // The first delivery is not counted, which would cost a write for every message.
+            // Do not count the first delivery, because that would cost a write for every message.
             connection.replace_repeated(delivery.head.resent.then_some((name, delivery.head.uid)));
             response_with(*delivery)
         }
@@ -220,7 +220,7 @@ async fn next(
 }
 
 fn response_with(Delivery { packet, head, message, shares, .. }: Delivery) -> Response {
-    /// A payload that keeps its part of the memory budget until it has been written.
+    /// A payload that holds its memory permits until it has been written.
     struct Held(Bytes, #[expect(dead_code, reason = "given back when it is dropped")] Vec<Share>);
     impl AsRef<[u8]> for Held {
         fn as_ref(&self) -> &[u8] {
@@ -241,7 +241,8 @@ fn response_with(Delivery { packet, head, message, shares, .. }: Delivery) -> Re
         ("mq-properties", properties.filter(|text| !text.is_empty())),
     ];
     let own = own.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
-    // An application can write anything into a descriptor, and not all of that fits into a header.
+    // Skip names and values that are invalid in a header, because an application can write anything into a
+    // descriptor.
     let headers = own
         .chain(metadata.fields)
         .filter_map(|(name, value)| HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok()));
@@ -295,7 +296,8 @@ async fn reserve(device: Device) -> Result<Response, Problem> {
         .into_response())
 }
 
-/// For a put, 403 and 409 tell the device not to repeat it, so a device that is refused for now gets 503.
+/// Handles a put. A temporarily refused device gets 503, because 403 and 409 mean that the put must not be
+/// retried.
 async fn put(device: Result<Device, Problem>, headers: HeaderMap, body: Body) -> Result<StatusCode, Problem> {
     let outcome = async { try_put(device?, headers, body).await };
     outcome.await.map_err(|problem| {
@@ -315,7 +317,7 @@ async fn try_put(device: Device, headers: HeaderMap, body: Body) -> Result<Statu
             tracing::info!(device = %device.id, why = problem.text, "a put was refused");
             let refused =
                 HostedCommand::Refused { device: device.id.name(), what: "a put", why: problem.text.clone() };
-            // A core that has stopped has nobody to tell.
+            // Ignore the error: if the core has stopped, the refusal cannot be recorded.
             let _ =
                 device.sessions.server.core.connection().send(Lane::Control, Command::Hosted(refused)).await;
             return Err(problem);
@@ -392,7 +394,7 @@ async fn read_body(server: &DeviceServer, mut body: Body) -> Result<(Bytes, Opti
     let expected = expected.ok().filter(|length| *length <= limit).ok_or_else(too_large)?;
     let (mut upload, mut payload) = (server.incoming.upload(Sender::Device), BytesMut::new());
     loop {
-        // A request without a byte of its body has begun too, and can stall.
+        // Count at least one byte, so that a request that sends no body can also be detected as stalled.
         let partial = Partial { received: payload.len().max(1), expected };
         let frame = match upload.read(partial, body.frame()).await {
             Ok(Some(Ok(frame))) => frame,
@@ -402,7 +404,8 @@ async fn read_body(server: &DeviceServer, mut body: Body) -> Result<(Bytes, Opti
             }
             Err(error) => {
                 if error == UploadError::NoMemory {
-                    // A client that sends its whole body before it reads would otherwise see a reset instead of the response.
+                    // A client that sends its whole body before it reads would otherwise see a reset instead
+                    // of the response.
                     tokio::spawn(tokio::time::timeout(server.write_stall, discard(body, limit)));
                 }
                 return Err(Refusal::from(error).into());

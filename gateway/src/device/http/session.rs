@@ -1,7 +1,8 @@
 //! The task that holds an HTTP device's hosted session while the device makes requests.
 //!
-//! A device has one session, so a long poll and a put cannot each log in: they would fence each other. Requests with the same
-//! credentials from the same address share a task, which ends when the device has been idle for a while or is locked out.
+//! A device has one session, so a long poll and a put cannot log in separately: they would fence each other.
+//! Requests with the same credentials from the same address share a task, which exits when the device has
+//! been idle for a while or is locked out.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::IpAddr;
@@ -24,24 +25,25 @@ use crate::device::{DeviceServer, puts};
 
 /// How long a session's task outlives its last request.
 const LINGER: Duration = Duration::from_secs(5);
-/// Requests that one device can have under way.
+/// The maximum number of concurrent requests per device.
 const REQUESTS_MAX: usize = 16;
 
-/// What a request asks of the session.
+/// An operation that an HTTP request performs on the session.
 pub(super) enum Call {
     /// Only checks the credentials.
     LogIn,
-    /// Asks for the next message, and waits this long for one. The uid is a message that the client has read and not settled.
+    /// Requests the next message, waiting up to the given time. The uid is a message that the client has read
+    /// but not settled.
     Next(Duration, Option<Uid>),
     /// See [`Step::Settle`].
     Settle { uid: Uid, packet: Option<u16>, refusal: Option<frame::Refusal> },
     /// Reserves an incarnation.
     Reserve,
-    /// With an incarnation, the device has chosen the put's sequence number.
+    /// Puts a message. If an incarnation is given, the device has chosen the sequence number.
     Put(Box<Put>, Option<Incarnation>),
 }
 
-/// The answer to a call. What it says is durable.
+/// The response to a [`Call`], sent once its result is durable.
 pub(super) enum Reply {
     Done,
     Message(Box<Delivery>),
@@ -53,7 +55,7 @@ pub(super) struct Delivery {
     pub(super) packet: u16,
     pub(super) head: MessageHead,
     pub(super) message: DeviceMessage,
-    /// To be held until the body has been written.
+    /// Memory permits that must be held until the body has been written.
     pub(super) shares: Vec<Share>,
     /// The bytes charged to the byte rates, which are refunded if the response is not sent.
     bytes: u32,
@@ -61,7 +63,8 @@ pub(super) struct Delivery {
 
 type Responder = oneshot::Sender<Result<Reply, Refusal>>;
 
-/// Includes the address, so that each address logs in, and its failures are counted, separately.
+/// The key of a session. It includes the client's address, so that logins and their failures are counted per
+/// address.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct Key(DeviceId, [u8; 32], Option<IpAddr>, Option<DeviceName>);
 
@@ -145,14 +148,14 @@ pub(super) fn unavailable() -> Refusal {
     Refusal::new(ErrorCode::LATER, 1_000, "the outcome of the request is not known; repeat it")
 }
 
-/// The calls that have no answer yet.
+/// The calls that await a response.
 #[derive(Default)]
 struct Requests {
     last: u32,
-    /// Answered by the frame with this id.
+    /// Calls sent to the core, by the request id of the expected response frame.
     sent: BTreeMap<RequestId, Responder>,
     rejections: Vec<(Uid, Responder)>,
-    /// Puts go one at a time, since each selects its own numbering.
+    /// Queued puts. They run one at a time, because each selects its own sequence numbering.
     puts: VecDeque<(Box<Put>, Option<Incarnation>, Responder)>,
     is_putting: bool,
 }
@@ -165,7 +168,7 @@ impl Requests {
     }
 
     fn answer(&mut self, request: RequestId, reply: Reply) {
-        // A client that has gone repeats its request.
+        // Ignore a failed send, because a client that has disconnected retries its request.
         self.sent.remove(&request).map(|responder| responder.send(Ok(reply)));
     }
 
@@ -179,7 +182,7 @@ struct Session<'a> {
     sessions: &'a Sessions,
     key: Key,
     calls: mpsc::Receiver<(Call, Responder)>,
-    /// Whether [`Sessions::running`] still leads to this task.
+    /// Whether this task is still registered in [`Sessions::running`].
     is_listed: bool,
     requests: Requests,
 }
@@ -202,7 +205,8 @@ impl Session<'_> {
                 answer = attachment.next_answer() => self.answer(attachment, *answer?, &mut delivery).await?,
                 Some((call, responder)) = self.calls.recv() => self.call(attachment, call, responder).await?,
                 () = tokio::time::sleep(LINGER) => {
-                    // Under the lock, so that no call slips in between.
+                    // Check while holding the lock, so that no call can arrive between the check and the
+                    // removal.
                     let mut running = self.sessions.running();
                     if self.requests.len() == 0 && self.calls.is_empty() {
                         running.remove(&self.key);
@@ -289,7 +293,8 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// `delivery` keeps a message until the END that says which request it answers.
+    /// Handles a response from the core. `delivery` holds a message until the END frame that identifies its
+    /// request.
     async fn answer(
         &mut self,
         attachment: &mut Attachment<'_>,
@@ -314,7 +319,8 @@ impl Session<'_> {
         attachment.durable(needs).await?;
         match frame {
             Frame::End { .. } => {
-                // A client that timed out while the message waited for its byte rate must not wait as long again.
+                // Refund the bytes, so that a client that timed out during the rate limit's delay does not
+                // wait as long again.
                 let is_abandoned = self.requests.sent.get(&request).is_none_or(Responder::is_closed);
                 if let Some(delivery) = delivery.as_ref().filter(|_| is_abandoned) {
                     attachment.flow.refund(delivery.bytes.into());
@@ -339,7 +345,8 @@ impl Session<'_> {
             Frame::Error { code: code @ ErrorCode::FENCED, text, .. }
                 if let Some(responder) = self.requests.sent.remove(&request) =>
             {
-                // Another protocol receives the messages. If the session is lost instead, its end follows.
+                // A connection in another protocol is receiving the messages. If the session itself was
+                // fenced, the core closes it next.
                 let _ = responder.send(Err(Refusal::new(code, 0, text)));
             }
             Frame::Error { code, retry_after_ms, text } => {
@@ -368,7 +375,7 @@ impl Session<'_> {
     }
 }
 
-/// Also after a panic, the device's next request starts a new task.
+/// Unregisters the session even after a panic, so that the device's next request starts a new task.
 impl Drop for Session<'_> {
     fn drop(&mut self) {
         self.unlist();

@@ -1,4 +1,4 @@
-//! The messages in flight to a client, and how long it has to acknowledge them.
+//! Tracks the messages in flight to a client, and the deadline for acknowledging them.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -6,17 +6,20 @@ use std::time::{Duration, Instant};
 use mqe::Uid;
 use mqe::area::Slot;
 
-/// The download rate that a first delivery allows for. Buffers beyond the gateway's own hide the real progress.
+/// The minimum download rate assumed for a first delivery. Buffers outside the gateway hide the actual
+/// progress.
 const BYTES_PER_SECOND_MIN: u32 = 1024;
-/// Each repeat halves that rate, up to this many times, so that a slower link succeeds in the end.
+/// The maximum number of times that redeliveries halve the assumed rate, so that a slower link eventually
+/// succeeds.
 const HALVINGS_MAX: u8 = 5;
-/// From this delivery on, a client's silence is left to its keep-alive: only a sign of life shows that it ignores the message.
+/// The delivery count from which a silent client is left to the keep-alive timeout. Only other traffic from
+/// the client then proves that it is ignoring the message.
 const SUSPECT_DELIVERIES: u8 = 3;
 
 struct Flight {
     slot: Slot,
     uid: Uid,
-    /// `None` until it is sent on this connection.
+    /// `None` until the message is sent on this connection.
     sent: Option<Sent>,
 }
 
@@ -28,9 +31,9 @@ struct Sent {
 
 pub(super) struct Flights {
     by_packet: BTreeMap<u16, Flight>,
-    /// Messages of an earlier connection that were acknowledged while their repeat was still waiting.
+    /// Messages from an earlier connection that were acknowledged before their resend was written.
     settled_early: Vec<(u16, Uid)>,
-    /// When a message was last sent or acknowledged, or its download last advanced.
+    /// The last time a message was sent or acknowledged, or its download advanced.
     pub(super) progressed: Instant,
     /// The length of the socket's send queue, if it was measured since the last message was sent.
     backlog: Option<u32>,
@@ -38,7 +41,8 @@ pub(super) struct Flights {
 
 impl Flights {
     pub(super) fn new(slots: Vec<(Slot, Uid)>, now: Instant) -> Self {
-        // For those that the client has received, PUBREL is sent at once.
+        // Messages that the client has acknowledged with PUBREC count as sent, because their PUBREL is sent
+        // at once.
         let flight = |(slot, uid): (Slot, Uid)| {
             (slot.packet, Flight { slot, uid, sent: slot.received.then(Sent::default) })
         };
@@ -54,7 +58,8 @@ impl Flights {
         self.by_packet.get_mut(&packet).map(|flight| &mut flight.slot)
     }
 
-    /// Adds a message, and returns whether it is a repeat. Returns `None` if the client has answered an earlier copy.
+    /// Adds a message, and returns whether it is a resend. Returns `None` if the client has acknowledged an
+    /// earlier copy.
     pub(super) fn add(&mut self, slot: Slot, uid: Uid) -> Option<bool> {
         let known = self.slot(slot.packet).map(|known| known.received);
         if known == Some(true) || self.settled_early.contains(&(slot.packet, uid)) {
@@ -71,7 +76,7 @@ impl Flights {
         }
     }
 
-    /// Removes a message that the client has answered.
+    /// Removes a message that the client has acknowledged.
     pub(super) fn remove(&mut self, packet: u16, now: Instant) -> Option<Uid> {
         let Flight { uid, sent, .. } = self.by_packet.remove(&packet)?;
         self.progressed = now;
@@ -89,7 +94,8 @@ impl Flights {
         self.sent().any(|sent| sent.deliveries >= SUSPECT_DELIVERIES)
     }
 
-    /// Returns how long after [`Self::progressed`] an acknowledgement is due, if any is.
+    /// Returns the time after [`Self::progressed`] within which an acknowledgement is due, or `None` if none
+    /// is expected.
     pub(super) fn patience(&self, ack_timeout: Duration) -> Option<Duration> {
         let weighted =
             |sent: Sent| u64::from(sent.bytes) << sent.deliveries.saturating_sub(1).min(HALVINGS_MAX);
@@ -97,7 +103,8 @@ impl Flights {
         Some(ack_timeout + Duration::from_secs(bytes) / BYTES_PER_SECOND_MIN)
     }
 
-    /// Takes the length of the socket's send queue, and returns whether it has shrunk, which counts as progress.
+    /// Records the length of the socket's send queue, and returns whether it has shrunk, which counts as
+    /// progress.
     pub(super) fn is_draining(&mut self, backlog: u32, now: Instant) -> bool {
         let before = self.backlog.replace(backlog).map(u64::from);
         let has_shrunk = u64::from(backlog)

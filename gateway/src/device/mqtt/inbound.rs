@@ -1,8 +1,9 @@
-//! A client's publications on their way to MQ, as a state machine.
+//! The state machine that tracks a client's publications until they are put to MQ.
 //!
-//! Each gets the next sequence number of the device, and takes the path of a native put. A QoS 2 publication also claims its
-//! packet id in the unit of the put, so a repeat maps to the same number. Acknowledgements leave in the order of arrival.
-//! A QoS 0 publication never waits for a full queue: it is diverted, and put or dead-lettered outside that sequence.
+//! Each publication gets the device's next sequence number, and is handled like a native put. A QoS 2
+//! publication also claims its packet id in the put's transaction, so a duplicate maps to the same number.
+//! Acknowledgements are sent in arrival order. A QoS 0 publication never waits for a full queue: it is
+//! diverted, and put or dead-lettered outside that sequence.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU16;
@@ -22,12 +23,14 @@ use crate::device::attachment::WAITING_BYTES_MAX;
 use crate::device::puts::Submission;
 use crate::net::Charge;
 
-/// Packet ids that a client may hold without releasing them. Only 3.1.1 has no lower limit of its own.
+/// The maximum number of packet ids that a client may hold without releasing them. Only 3.1.1 has no stricter
+/// limit of its own.
 const CLAIMS_MAX: usize = 4_096;
-/// A claim that is this many puts old was accepted: the core no longer remembers it, and a refusal would have freed it.
+/// The age, in puts, beyond which a claim's put is known to have been accepted. The core has forgotten such a
+/// put, and a refusal would have released the claim.
 const CLAIM_AGE_MAX: u64 = 128;
 
-/// A publication that has an outcome.
+/// The outcome of a publication, ready to be acknowledged.
 pub(super) struct Answer {
     pub(super) qos: QoS,
     pub(super) packet: Option<NonZeroU16>,
@@ -49,21 +52,22 @@ impl Entry {
 
 #[expect(clippy::large_enum_variant, reason = "nearly every entry is open")]
 enum State {
-    /// With whether the core has it now.
+    /// Has no outcome yet. The flag is set while the put is with the core.
     Open(Submission, bool),
-    /// A repeat of an open entry, whose outcome it shares.
+    /// A duplicate of a pending entry, whose outcome it shares.
     Repeat,
     Decided(Result<(), Fault>),
 }
 
-/// How a client learns that a publication was refused. Where it cannot, the publication becomes a dead letter.
+/// How a refused publication is reported to the client. If it cannot be reported, the publication becomes a
+/// dead letter.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Refusals {
-    /// MQTT 5: by the reason code of the acknowledgement, if there is one.
+    /// MQTT 5: by the reason code of the acknowledgement, at QoS 1 and 2.
     ReasonCode,
-    /// MQTT 3.1.1: by a disconnect, if not even a dead letter can be written for what must be acknowledged.
+    /// MQTT 3.1.1: by a disconnect, but only at QoS 1 and 2, and only if no dead letter can be written.
     LastResort,
-    /// MQTT 3.1.1: by a disconnect, also if the publication has no route or is not permitted.
+    /// MQTT 3.1.1: by a disconnect, even if the publication only lacks a route or permission.
     Disconnect,
 }
 
@@ -83,7 +87,7 @@ pub(super) struct Inbound {
     next: Sequence,
     credit: usize,
     pub(super) refusals: Refusals,
-    /// Since when the queue has had no room, and when to try again.
+    /// While the destination queue is full: the time of the first BUSY, and the time of the next retry.
     busy: Option<(Instant, Instant)>,
 }
 
@@ -92,19 +96,21 @@ impl Inbound {
         Self { entries: VecDeque::new(), claims, next, credit: credit as usize, refusals, busy: None }
     }
 
-    /// Returns whether nothing is left that the end of the connection would lose. The client repeats what is held by a full
-    /// queue, because it has not been acknowledged.
+    /// Returns `true` if closing the connection would lose no publication. The client resends those that wait
+    /// for a full queue, because they are unacknowledged.
     pub(super) fn is_settled(&self) -> bool {
         self.entries.is_empty() || (self.retry_at().is_some() && self.open_at_qos_0(true) == 0)
     }
 
-    /// Returns the number of QoS 0 publications that have no outcome, `with_sent` also those that the core has.
+    /// Returns the number of QoS 0 publications without an outcome. Those sent to the core count only if
+    /// `with_sent` is set.
     pub(super) fn open_at_qos_0(&self, with_sent: bool) -> usize {
         let is_counted = |entry: &&Entry| with_sent || matches!(entry.state, State::Open(_, false));
         self.entries.iter().filter(|entry| entry.is_open_at_qos_0()).filter(is_counted).count()
     }
 
-    /// Whether to stop reading at the next publication. A client that uses all of its credit is still heard.
+    /// Returns `true` if reading must stop at the next publication. A client that uses exactly its credit is
+    /// not paused.
     pub(super) fn is_full(&self) -> bool {
         self.entries.len() > self.credit
             || self.open().map(|(_, put, _)| put.put.payload.len()).sum::<usize>() > WAITING_BYTES_MAX
@@ -133,7 +139,7 @@ impl Inbound {
         let state = match put {
             _ if known.is_some() && self.is_open(sequence) => State::Repeat,
             Ok(_) if sequence.0 + CLAIM_AGE_MAX < self.next.0 => State::Decided(Ok(())),
-            // It was accepted before the rules changed.
+            // A duplicate of a publication that was accepted before the routing rules changed.
             Err(_) if known.is_some() => State::Decided(Ok(())),
             Err(fault) => State::Decided(Err(fault)),
             Ok(Publication { put, correlation, refusal }) => {
@@ -167,7 +173,7 @@ impl Inbound {
         Ok(())
     }
 
-    /// Frees a packet id, and returns whether it was claimed.
+    /// Releases a packet id, and returns whether it was claimed.
     pub(super) fn unclaim(&mut self, packet: NonZeroU16) -> Result<bool, Fault> {
         match self.claims.remove(&packet.get()) {
             Some(claim) if self.is_open(claim.sequence) => Err(Fault::protocol("PUBREL came before PUBREC")),
@@ -175,9 +181,9 @@ impl Inbound {
         }
     }
 
-    /// Returns the puts that can go to the core now.
+    /// Returns the puts that can be sent to the core now.
     pub(super) fn take_ready(&mut self, now: Instant) -> Vec<Submission> {
-        // After BUSY the first goes alone, so that the exits do not see those behind it in vain.
+        // After BUSY, retry only the first put, so that the exits do not process later ones needlessly.
         let only = match self.busy {
             None => None,
             Some(_) if self.retry_at().is_none_or(|at| at > now) => return Vec::new(),
@@ -190,7 +196,7 @@ impl Inbound {
                     *is_sent = true;
                     ready.push(put.clone());
                 }
-                // It ends the connection, so those behind it could not be acknowledged.
+                // This refusal closes the connection, so later publications could not be acknowledged.
                 State::Decided(Err(_)) if self.refusals.disconnects(entry.qos) => break,
                 _ => {}
             }
@@ -198,8 +204,9 @@ impl Inbound {
         ready
     }
 
-    /// Removes the QoS 0 publications that a full queue holds up. Those behind an earlier publication to the same queue keep
-    /// their place, unless the connection `is_closing` or can take no more.
+    /// Removes and returns the QoS 0 publications that are blocked by a full queue. Those that follow an
+    /// earlier publication to the same queue keep their position, unless the connection `is_closing` or its
+    /// buffer is full.
     pub(super) fn take_diverted(&mut self, is_closing: bool) -> Vec<Submission> {
         if self.retry_at().is_none() {
             return Vec::new();
@@ -211,7 +218,7 @@ impl Inbound {
         self.entries.retain(|entry| {
             let State::Open(submission, _) = &entry.state else { return true };
             let destination = (submission.put.queue, submission.put.queue_manager);
-            // Once the cause is gone, the rest can proceed in order.
+            // If a QoS 0 publication caused the block, removing it lets the rest proceed in order.
             let can_pass = if is_cause { held.is_empty() } else { is_urgent || !held.contains(&destination) };
             let stays = entry.qos != QoS::AtMostOnce || !can_pass;
             if stays {
@@ -225,17 +232,17 @@ impl Inbound {
         diverted
     }
 
-    /// When to repeat a put that found no room, once all others have been answered.
+    /// Returns the time to retry a put that got BUSY, once the core has responded to all other puts.
     pub(super) fn retry_at(&self) -> Option<Instant> {
         self.busy.map(|(_, at)| at).filter(|_| self.open().all(|(.., is_sent)| !is_sent))
     }
 
-    /// How long puts have found no room.
+    /// Returns how long puts have been getting BUSY.
     pub(super) fn busy_for(&self, now: Instant) -> Duration {
         self.busy.map_or(Duration::ZERO, |(since, _)| now - since)
     }
 
-    /// Takes the core's answer to a put.
+    /// Records the core's response to a put.
     pub(super) fn decide(&mut self, now: Instant, sequence: Sequence, outcome: PutOutcome) {
         if matches!(outcome, PutOutcome::Refused(reason) if self.resubmit_as_dead_letter(sequence, reason)) {
             return;
@@ -256,8 +263,9 @@ impl Inbound {
         }
     }
 
-    /// With `put_wait`, a remote queue manager refuses a put after the core has taken it. If the client cannot be told, this turns
-    /// the put into a new one that is a dead letter, and returns `true`.
+    /// Resubmits a refused put as a dead letter if the refusal cannot be reported to the client, and returns
+    /// whether it did. With `put_wait`, a remote queue manager can refuse a put after the core has accepted
+    /// it.
     fn resubmit_as_dead_letter(&mut self, sequence: Sequence, reason: Reason) -> bool {
         let submission = self.entries.iter_mut().find_map(|entry| match &mut entry.state {
             State::Open(submission, is_sent) if entry.sequence == sequence => Some((submission, is_sent)),
@@ -287,7 +295,7 @@ impl Inbound {
         true
     }
 
-    /// Returns the oldest publication, if it has an outcome.
+    /// Removes and returns the oldest publication, if it has an outcome.
     pub(super) fn next_answer(&mut self) -> Option<Answer> {
         let entry = self.entries.pop_front_if(|entry| matches!(entry.state, State::Decided(_)));
         if self.entries.is_empty() {

@@ -19,21 +19,22 @@ use super::topics::Topics;
 use crate::device::metadata::{self, Metadata};
 use crate::settings::QueueAddress;
 
-/// The longest correlation data, in bytes.
+/// The maximum length of correlation data, in bytes.
 const CORRELATION_BYTES_MAX: usize = 256;
-/// Correlation data of up to this length is packed into the CorrelId, before `PACKED` and its length.
+/// The maximum length of correlation data that is packed into the CorrelId. It is followed by `PACKED` and
+/// its length.
 const PACKED_BYTES_MAX: usize = 22;
 const PACKED: u8 = 0xFE;
 
-/// The most bytes of a topic that a dead letter keeps.
+/// The maximum length of the topic stored in a dead letter, in bytes.
 const LETTER_TOPIC_BYTES_MAX: usize = 1024;
 
-/// A publication as a put.
+/// A publication converted to a put.
 pub(super) struct Publication {
     pub(super) put: Put,
     /// Correlation data that the session must keep for the reply.
     pub(super) correlation: Option<Bytes>,
-    /// Set if it cannot be put, and is only to become a dead letter.
+    /// The reason the publication cannot be put. If set, it only becomes a dead letter.
     pub(super) refusal: Option<Reason>,
 }
 
@@ -79,7 +80,8 @@ pub(super) fn to_put(topics: &Topics, publish: Publish, now_ms: u64) -> Result<P
     Ok(Publication { put: metadata::to_put(to, message).map_err(invalid)?, correlation, refusal: None })
 }
 
-/// Returns the dead letter for a publication that has no put. It has no destination, and keeps only topic and payload.
+/// Returns the dead letter for a publication that cannot be converted to a put. It has no destination, and
+/// keeps only the topic and payload.
 pub(super) fn to_letter(topic: &str, payload: Bytes, fault: Fault) -> Result<Publication, Fault> {
     let refusal = Some(match fault.code {
         reason::NOT_AUTHORIZED => Reason::NOT_AUTHORIZED,
@@ -87,7 +89,7 @@ pub(super) fn to_letter(topic: &str, payload: Bytes, fault: Fault) -> Result<Pub
         reason::PAYLOAD_FORMAT_INVALID => Reason::FORMAT_ERROR,
         _ => Reason::MD_ERROR,
     });
-    // An envelope needs a queue; the dead letter omits it.
+    // Use a placeholder, because an envelope needs a queue name. The dead letter omits it.
     let nowhere = QueueAddress { queue: QName(Chars::cut("NONE")), q_mgr: QMgrName::BLANK };
     let topic = Value::Unicode(topic[..topic.floor_char_boundary(LETTER_TOPIC_BYTES_MAX)].to_owned());
     let put = Metadata::default().into_message(nowhere, payload, 0).and_then(|mut message| {
@@ -97,10 +99,10 @@ pub(super) fn to_letter(topic: &str, payload: Bytes, fault: Fault) -> Result<Pub
     Ok(Publication { put: put.map_err(|_| fault)?, correlation: None, refusal })
 }
 
-/// Removes the next of the gateway's own properties from a PUBLISH that is too large. Returns false if none is left.
+/// Removes one of the gateway's own properties from an oversized PUBLISH. Returns `false` if none is left.
 pub(super) fn shorten(publish: &mut Publish) -> bool {
     let Some(properties) = &mut publish.properties else { return false };
-    // The two long ones go first; of these, the uid is the more useful.
+    // Remove the two long properties first. The uid is the more useful, so it is kept longer.
     let pairs = &mut properties.user_properties;
     let find = |wanted: fn(&str) -> bool| pairs.iter().position(|(name, _)| wanted(name));
     let optional = find(|name| name == "mq-message-id")
@@ -136,7 +138,8 @@ pub(super) fn of_message(
     Publish { dup: false, retain: false, qos: QoS::AtMostOnce, topic, packet_id: None, payload, properties }
 }
 
-/// Maps correlation data to 24 bytes: as it is if it has that length, packed if it is short, and otherwise as a digest.
+/// Maps correlation data to 24 bytes: unchanged if it has that length, packed if it is short, and otherwise
+/// as a digest.
 fn correl_id(data: &[u8]) -> CorrelId {
     let mut id = CorrelId::default();
     if data.len() <= PACKED_BYTES_MAX {
@@ -160,7 +163,7 @@ impl Correlations {
         self.0.push_back((correl_id(&data), data));
     }
 
-    /// The inverse of [`correl_id`].
+    /// Returns the correlation data for `id`. This is the inverse of [`correl_id`].
     fn data_of(&self, id: CorrelId) -> Bytes {
         if let Some((_, data)) = self.0.iter().find(|(known, _)| *known == id) {
             return data.clone();

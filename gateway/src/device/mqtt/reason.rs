@@ -1,4 +1,4 @@
-//! MQTT 5 reason codes (section 2.4 of the standard), and the gateway's refusals in their terms.
+//! MQTT 5 reason codes (section 2.4 of the standard), and the mapping of the gateway's errors to them.
 
 use mq_wire::Reason;
 use mqe::frame::ErrorCode;
@@ -55,7 +55,8 @@ impl Fault {
     }
 }
 
-/// Returns the code for CONNACK, or once the client `is_accepted` for DISCONNECT. The two have different sets.
+/// Returns the reason code for CONNACK, or for DISCONNECT if the client `is_accepted`. The two packets allow
+/// different codes.
 pub(super) fn of_refusal(code: ErrorCode, is_accepted: bool) -> u8 {
     match (code, is_accepted) {
         (ErrorCode::LATER, _) => SERVER_BUSY,

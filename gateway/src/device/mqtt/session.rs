@@ -1,4 +1,5 @@
-//! Runs an accepted MQTT connection: turns packets into steps of the hosted session, and the core's answers into packets.
+//! Runs an accepted MQTT connection: turns packets into steps of the hosted session, and the core's responses
+//! into packets.
 
 use std::collections::VecDeque;
 use std::num::NonZeroU16;
@@ -30,13 +31,13 @@ use crate::net::{Charge, Sender, Upload, UploadError};
 
 /// How long a request for messages waits in the core before it is renewed.
 const GET_WAIT: Duration = Duration::from_secs(3_600);
-/// How long a client's puts are held for a full queue before its connection ends.
+/// The maximum time that a client's puts wait for a full queue before its connection is closed.
 const BUSY_TIME_MAX: Duration = Duration::from_secs(30);
-/// When a message comes again that the client refused with "quota exceeded".
+/// The redelivery delay for a message that the client refused with "quota exceeded".
 const QUOTA_RETRY_MS: u32 = 10_000;
-/// For how long no input must arrive before a connection counts as having caught up.
+/// The time without input after which a connection counts as having caught up.
 const QUIET_TIME: Duration = Duration::from_millis(5);
-/// The request id of steps whose durability some packets wait for.
+/// The request id for steps that must be durable before their reply packets are sent.
 const AWAITED: RequestId = RequestId(1);
 
 pub(super) struct Session<'a> {
@@ -48,30 +49,32 @@ pub(super) struct Session<'a> {
     inbound: Inbound,
     work: Work<'a>,
     upload: Upload,
-    /// Steps that have not gone to the core, and the packets that wait for them to be durable.
+    /// Steps not yet sent to the core, and the reply packets to send once they are durable.
     steps: Vec<Step>,
     replies: Vec<Packet>,
-    /// The packets of the steps that the core has, oldest first.
+    /// The reply packets for each batch of steps sent to the core, oldest first.
     awaiting: VecDeque<Vec<Packet>>,
-    /// The newest request for messages, and whether another is due.
+    /// The id of the latest request for messages, and whether another is due.
     get: RequestId,
     wants_get: bool,
-    /// The last refusal, until the core has been told.
+    /// The last refusal, until it is reported to the core.
     refused: Option<(&'static str, String)>,
-    /// One and a half keep-alive intervals.
+    /// The keep-alive timeout: one and a half keep-alive intervals.
     silence_max: Option<Duration>,
     had_expiry: bool,
     heard: Instant,
-    /// Later connections of the device that wait for this one to catch up, and since when the newest does.
+    /// The device's newer connections that wait for this one to catch up, and the time at which the newest
+    /// began to wait.
     successors: Option<(Vec<Successor>, Instant)>,
-    /// The client has exceeded the request rate, so nothing is read before.
+    /// The time until which reads are paused, because the client exceeded its request rate.
     paused_until: Option<Instant>,
-    /// How the connection ends once the publications that were read have their outcomes, or find no room.
+    /// The result to close the connection with, once every publication already read has an outcome or is
+    /// blocked by a full queue.
     closing: Option<Result<(), Ended>>,
 }
 
 impl<'a> Session<'a> {
-    /// Continues a session, which begins with the PUBRELs that it owes.
+    /// Resumes a hosted session, and queues its outstanding PUBRELs first.
     pub(super) fn new(
         server: &'a DeviceServer,
         topics: Topics,
@@ -123,7 +126,8 @@ impl<'a> Session<'a> {
         place: &Place<'_>,
     ) -> Result<(), Ended> {
         let outcome = self.serve(attachment, wire, place).await;
-        // The core answers what it has put before it ends a session. After other failures, the outcome is unknown.
+        // The core responds to every accepted put before it closes a session. After other failures, the
+        // outcome of a sent put is unknown.
         let is_known = match &outcome {
             Err(Ended::Failure(Failure::Refused(Refusal { code, .. }))) => {
                 ![ErrorCode::STOPPING, ErrorCode::LATER].contains(code)
@@ -143,7 +147,7 @@ impl<'a> Session<'a> {
         wire: &mut Wire,
         place: &Place<'_>,
     ) -> Result<(), Ended> {
-        // Made once: each new wait takes a lock that all connections share.
+        // Create this future once, because each new wait takes a lock that all connections share.
         let mut quiesce = std::pin::pin!(self.server.quiesce.cancelled());
         let mut alarm = clock::Alarm::new();
         loop {
@@ -163,7 +167,7 @@ impl<'a> Session<'a> {
                 self.start_puts(attachment);
             }
             if was_blocked && !self.is_blocked(wire) {
-                // There is space again for packets that are already here.
+                // There is capacity again for packets that are already buffered.
                 continue;
             }
             let wants_input = self.closing.is_none() && self.paused_until.is_none() && !was_blocked;
@@ -188,7 +192,7 @@ impl<'a> Session<'a> {
                 }
                 outcome = worked(&mut self.work) => outcome?,
                 answer = attachment.next_answer() => {
-                    // Boxed, so that an idle connection keeps no room for it.
+                    // Boxed to keep an idle connection's task small.
                     Box::pin(self.answers(answer?, attachment, wire)).await?;
                 }
                 read = wire.read(), if reads => match read {
@@ -222,7 +226,8 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Returns whether the next packet must wait. Pings and acknowledgements never do, unless a publication is ahead of them.
+    /// Returns whether the next packet must wait. Pings and acknowledgements wait only if a publication
+    /// precedes them.
     fn is_blocked(&self, wire: &Wire) -> bool {
         wire.is_publish_next() && self.inbound.is_full()
     }
@@ -231,7 +236,7 @@ impl<'a> Session<'a> {
         self.work.is_none() && self.inbound.is_settled()
     }
 
-    /// Writes the output. The time that a slow link takes for it does not count against the client.
+    /// Writes the output. Time spent writing to a slow link does not count toward the client's timeouts.
     async fn flush(&mut self, attachment: &mut Attachment<'a>, wire: &mut Wire) -> Result<(), Ended> {
         let begun = clock::now().instant;
         attachment.flush(wire).await?;
@@ -256,7 +261,7 @@ impl<'a> Session<'a> {
         }));
     }
 
-    /// When the client has been silent for too long, and when it has left its messages unacknowledged for too long.
+    /// Returns the keep-alive deadline and the acknowledgement deadline.
     fn deadlines(&self) -> [Option<Instant>; 2] {
         let patience = self.flights.patience(self.server.ack_timeout).filter(|patience| {
             self.silence_max.is_none() || self.has_shown_life(*patience) || !self.flights.has_suspect()
@@ -267,7 +272,7 @@ impl<'a> Session<'a> {
         ]
     }
 
-    /// Returns whether the client was heard in the second half of its time to acknowledge.
+    /// Returns `true` if input arrived in the second half of the client's time to acknowledge.
     fn has_shown_life(&self, patience: Duration) -> bool {
         self.heard > self.flights.progressed + patience / 2
     }
@@ -313,7 +318,7 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Sends the steps that have gathered, as one command.
+    /// Sends the accumulated steps to the core as one command.
     pub(super) async fn send_steps(&mut self, attachment: &mut Attachment<'_>) -> Result<(), Stopped> {
         if let Some((what, why)) = self.refused.take() {
             attachment.tell(HostedCommand::Refused { device: self.topics.id.name(), what, why }).await?;
@@ -380,7 +385,7 @@ impl<'a> Session<'a> {
         self.inbound.add(header, put, charge)
     }
 
-    /// Answers the publications that have an outcome.
+    /// Acknowledges the publications that have an outcome.
     fn acknowledge(&mut self, wire: &mut Wire) -> Result<(), Fault> {
         while let Some(Answer { qos, packet, outcome }) = self.inbound.next_answer() {
             let refusal = match outcome {
@@ -405,7 +410,7 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Handles PUBACK, which is for QoS 1, and PUBREC.
+    /// Handles PUBACK (QoS 1) and PUBREC (QoS 2).
     fn acknowledged(&mut self, ack: &PublishAck, qos: u8) -> Result<(), Fault> {
         let packet = ack.packet_id.get();
         let Some(slot) = self.flights.slot(packet) else {
@@ -426,7 +431,7 @@ impl<'a> Session<'a> {
         if qos == 1 || refusal.is_some() {
             self.settle(packet, refusal);
         } else {
-            // The message ends only at PUBCOMP, because some clients deliver it at PUBREL.
+            // Delete the message only at PUBCOMP, because some clients deliver it at PUBREL.
             slot.received = true;
             self.flights.progressed = clock::now().instant;
             self.steps.push(Step::Received(packet));
@@ -504,7 +509,7 @@ impl<'a> Session<'a> {
         self.refused = Some((what, fault.text.clone()));
     }
 
-    /// Handles the core's answers in order, each when it is durable, until enough output has gathered.
+    /// Handles the core's responses in order, each once it is durable, until enough output is buffered.
     async fn answers(
         &mut self,
         first: Box<ToDevice>,
@@ -529,7 +534,7 @@ impl<'a> Session<'a> {
                         }
                     }
                 }
-                // An ERROR comes first, and ends the connection.
+                // An ERROR frame precedes this and closes the connection.
                 ToDevice::Close { .. } | ToDevice::Joined { .. } => return Err(Failure::Closed.into()),
             }
             next = if wire.output_bytes() < GATHER_BYTES_MAX { attachment.try_next_answer() } else { None };
@@ -580,7 +585,7 @@ impl<'a> Session<'a> {
             return;
         }
         let before = wire.output_bytes();
-        // Built again for each attempt, so that the usual first one needs no copy.
+        // Rebuild the packet for each attempt, so that the first one, which usually fits, needs no copy.
         let is_sent = (0..)
             .map_while(|omitted| {
                 let mut publish = Publish {

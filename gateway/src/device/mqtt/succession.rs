@@ -1,7 +1,9 @@
-//! Lets a device's new connection wait until its earlier ones have processed the input that has already arrived.
+//! Session takeover: a device's new connection waits until its earlier ones have processed the input that has
+//! already arrived.
 //!
-//! The login ends the earlier connection, which would otherwise lose its last publications and its DISCONNECT. Only a caller with
-//! valid credentials may wait, because the wait reveals the earlier connection and changes how it treats a full queue.
+//! The login closes the earlier connection, which would otherwise lose its last publications and its
+//! DISCONNECT. Only a client with valid credentials may wait, because the wait reveals the earlier connection
+//! and changes how it treats a full queue.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use mqe::{ConnId, DeviceName};
 use tokio::sync::{Notify, oneshot};
 
-/// Dropped to let a later connection proceed.
+/// A newer connection that is waiting. Dropping the sender lets it proceed.
 pub(super) type Successor = oneshot::Sender<()>;
 
 /// The MQTT connections that have sent CONNECT.
@@ -22,7 +24,7 @@ struct Entry {
     successors: Vec<Successor>,
 }
 
-/// One connection's entry, until it is dropped.
+/// A connection's entry in [`Succession`], removed on drop.
 pub(super) struct Place<'a> {
     succession: &'a Succession,
     key: (DeviceName, ConnId),
@@ -35,8 +37,8 @@ impl Succession {
         self.entries().range((device, ConnId(0))..=(device, ConnId(u64::MAX))).next().is_some()
     }
 
-    /// Adds a connection. The future completes when the device's other connections have caught up or ended,
-    /// or at once unless it `waits`.
+    /// Adds a connection. The returned future completes when the device's other connections have caught up or
+    /// closed, or at once if `waits` is `false`.
     pub(super) fn enter(
         &self,
         device: DeviceName,
@@ -45,7 +47,8 @@ impl Succession {
     ) -> (Place<'_>, impl Future<Output = ()> + use<>) {
         let mut entries = self.entries();
         let mut others = entries.range_mut((device, ConnId(0))..=(device, ConnId(u64::MAX)));
-        // The newest has waited for those between, but may yet fail its login.
+        // Wait for the oldest and the newest. The newest has waited for those in between, but its login may
+        // still fail.
         let waits = [others.next(), others.next_back()].map(|other| {
             let ((_, entry), (successor, wait)) = (other.filter(|_| waits)?, oneshot::channel());
             entry.successors.retain(|successor| !successor.is_closed());
@@ -57,7 +60,7 @@ impl Succession {
         entries.insert(key, Entry { asked: Arc::clone(&asked), successors: Vec::new() });
         let caught_up = async {
             for wait in waits.into_iter().flatten() {
-                // Nothing is ever sent: the sender is dropped.
+                // Completion is signalled by dropping the sender.
                 let _ = wait.await;
             }
         };
@@ -70,12 +73,12 @@ impl Succession {
 }
 
 impl Place<'_> {
-    /// Returns when a later connection has begun to wait. Cancel safe.
+    /// Waits until a newer connection starts waiting for this one. Cancel safe.
     pub(super) async fn asked(&self) {
         self.asked.notified().await;
     }
 
-    /// Takes the connections that wait for this one.
+    /// Removes and returns the connections that wait for this one.
     pub(super) fn successors(&self) -> Vec<Successor> {
         let mut entries = self.succession.entries();
         entries.get_mut(&self.key).map(|entry| std::mem::take(&mut entry.successors)).unwrap_or_default()

@@ -1,4 +1,4 @@
-//! What a device's topics and filters mean (mqtt.md#topics).
+//! Maps a device's topics and filters to MQ queues (mqtt.md#topics).
 
 use std::sync::Arc;
 
@@ -10,10 +10,11 @@ use super::reason::{self, Fault};
 use crate::core::TopicRules;
 use crate::settings::{QueueAddress, TopicStyle, is_topic_filter};
 
-/// What follows `devices/ID/` in the filters that a device can subscribe to. Stored sessions depend on the order.
+/// The filters that a device can subscribe to, after the prefix `devices/ID/`. Stored sessions depend on the
+/// order.
 const FILTERS: [&str; 3] = ["in/#", "in/+", "#"];
 
-/// Stands for the `/` of an MQ name in a topic, so that a queue is always one level.
+/// The replacement in topics for the `/` of an MQ name, so that a queue name is always one topic level.
 const SLASH: &str = "~";
 
 pub(super) struct Topics {
@@ -28,12 +29,12 @@ impl Topics {
         Self { id, rules, q_mgr }
     }
 
-    /// The prefix of the topics on which the device receives.
+    /// Returns the prefix of the topics on which the device receives messages.
     pub(super) fn inbox(&self) -> String {
         format!("devices/{}/in", self.id)
     }
 
-    /// The topic of a message for one of the device's queues.
+    /// Returns the topic for delivering a message from one of the device's queues.
     pub(super) fn of_delivery(&self, queue: QName) -> String {
         if self.is_telemetry() {
             return queue.to_string();
@@ -41,12 +42,12 @@ impl Topics {
         ["devices/", self.id.as_str(), "/in/", &queue.to_string().replace('/', SLASH)].concat()
     }
 
-    /// The topic on which the device publishes to a queue.
+    /// Returns the topic on which the device publishes to a queue.
     pub(super) fn of_put(&self, to: QueueAddress) -> String {
         format!("devices/{}/out/{}", self.id, to.to_string().replace('/', SLASH))
     }
 
-    /// Returns where a publication goes.
+    /// Returns the queue that a publication on `topic` is put to.
     pub(super) fn destination(&self, topic: &str) -> Result<QueueAddress, Fault> {
         if let Some(address) = self.own(topic)?.and_then(|rest| rest.strip_prefix("out/")) {
             return parse(topic, address);
@@ -61,7 +62,7 @@ impl Topics {
         Err(Fault::new(reason::TOPIC_NAME_INVALID, text))
     }
 
-    /// Returns the reply-to queue for a response topic. One of the device's own has no queue manager.
+    /// Returns the reply-to queue for a response topic. The device's own queues have no queue manager.
     pub(super) fn reply_to(&self, topic: &str) -> Result<QueueAddress, Fault> {
         if let Some(queue) = self.own(topic)?.and_then(|rest| rest.strip_prefix("in/")) {
             return parse(topic, queue);
@@ -91,7 +92,7 @@ impl Topics {
             ));
         }
         self.own(filter)?;
-        // These devices get their messages whatever they subscribe to.
+        // Telemetry-style devices receive their messages regardless of their subscriptions.
         if self.is_telemetry() && is_topic_filter(filter) {
             return Ok(qos);
         }
@@ -109,7 +110,7 @@ impl Topics {
         Ok(qos)
     }
 
-    /// The QoS at which the device is sent new messages, if it is.
+    /// Returns the QoS for new messages to the device, or `None` if it is not subscribed.
     pub(super) fn delivery_qos(&self, filters: Filters) -> Option<u8> {
         if self.is_telemetry() { Some(self.rules.qos) } else { filters.into_iter().flatten().max() }
     }
@@ -118,7 +119,8 @@ impl Topics {
         self.rules.style == TopicStyle::Telemetry
     }
 
-    /// Returns what follows `devices/ID/`, if the topic starts with `devices/`. Another device's id is an error.
+    /// Returns the part of the topic after `devices/ID/`, or `None` if it has no such prefix. Another
+    /// device's id is an error.
     fn own<'t>(&self, topic: &'t str) -> Result<Option<&'t str>, Fault> {
         match topic.strip_prefix("devices/").and_then(|rest| rest.split_once('/')) {
             Some((id, _)) if id != self.id.as_str() => {
@@ -136,7 +138,7 @@ fn parse(topic: &str, address: &str) -> Result<QueueAddress, Fault> {
     address.replace(SLASH, "/").parse().map_err(invalid)
 }
 
-/// A client's topic, safe and short enough for a log.
+/// Quotes and truncates a client's topic for logging.
 fn quoted(topic: &str) -> String {
     format!("{:?}", &topic[..topic.floor_char_boundary(120)])
 }

@@ -1,7 +1,7 @@
 //! WebSocket framing (RFC 6455) under MQTT, as a byte stream.
 //!
-//! tungstenite parses the handshake and the frame headers. Its own reader is not used, because it allocates the announced
-//! length of a frame at once, and keeps that buffer for the life of the connection.
+//! tungstenite parses the handshake and the frame headers. Its own reader is not used, because it allocates
+//! the announced length of a frame at once, and keeps that buffer for the life of the connection.
 
 use std::io::Cursor;
 
@@ -46,12 +46,12 @@ pub(super) fn accept(request: &Request) -> Result<Response, WebSocketError> {
 pub(super) struct Framing {
     /// An incomplete frame header or control frame.
     pending: BytesMut,
-    /// The bytes that the current data frame still has, and the mask for the next four.
+    /// The bytes left in the current data frame, and the mask for the next four.
     remaining: u64,
     mask: [u8; 4],
     /// Whether the next data frame must continue a message.
     is_fragmented: bool,
-    /// The payload of the newest unanswered ping.
+    /// The payload of the latest ping that still needs a pong.
     ping: Option<Bytes>,
     is_closed: bool,
 }
@@ -62,7 +62,7 @@ impl Framing {
         self.is_closed
     }
 
-    /// Appends the payload in these bytes to `payload`, without waiting for the end of a frame.
+    /// Decodes `bytes` and appends their payload to `payload`, without waiting for the end of a frame.
     pub(super) fn decode(&mut self, bytes: &[u8], payload: &mut BytesMut) -> Result<(), WebSocketError> {
         let mut input = std::mem::take(&mut self.pending);
         input.extend_from_slice(bytes);
@@ -74,7 +74,7 @@ impl Framing {
                 self.remaining -= data.len() as u64;
                 payload.extend_from_slice(&data);
             } else if !self.start_frame(&mut input)? {
-                // A copy, so that a few bytes do not keep the whole read in memory.
+                // Copy, so that a few bytes do not keep the whole read buffer in memory.
                 self.pending = input[..].into();
                 break;
             }
@@ -82,7 +82,7 @@ impl Framing {
         Ok(())
     }
 
-    /// Returns a frame with this payload unless it is empty, after the answer to a ping if one is due.
+    /// Encodes a pong if one is due, followed by a data frame unless `payload` is empty.
     pub(super) fn encode(&mut self, payload: &[u8]) -> Bytes {
         let mut output = BytesMut::new();
         if let Some(ping) = self.ping.take() {

@@ -1,4 +1,4 @@
-//! Wills: their conversion at CONNECT, and the task that puts those that are due.
+//! MQTT will messages: their conversion at CONNECT, and the task that puts them when they are due.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,10 +18,10 @@ use crate::core::{Command, CoreHandle, HostedCommand, Lane, Stopped};
 use crate::device::puts::Submission;
 use crate::device::{DeviceServer, puts};
 
-/// Will delays are in seconds.
+/// The interval between checks for due wills. Will delays are whole seconds.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Returns the put for a will, and its delay. The put's expiry counts from 0 until the will is due.
+/// Returns the put for a will, and its delay. The put's expiry is relative to 0 until the will is due.
 pub(super) fn to_put(topics: &Topics, will: LastWill) -> Result<(Put, u32), Fault> {
     let properties = Some(PublishProperties {
         correlation_data: will.correlation_data,
@@ -32,7 +32,7 @@ pub(super) fn to_put(topics: &Topics, will: LastWill) -> Result<(Put, u32), Faul
         response_topic: will.response_topic,
         ..PublishProperties::default()
     });
-    // A copy, because a slice would keep the buffer with the password alive.
+    // Copy, because a slice would keep the buffer with the password alive.
     let payload = will.message.to_vec().into();
     let LastWill { qos, retain, topic, .. } = will;
     let publish = Publish { dup: false, retain, qos, topic, packet_id: None, payload, properties };
@@ -42,11 +42,12 @@ pub(super) fn to_put(topics: &Topics, will: LastWill) -> Result<(Put, u32), Faul
     Ok((put, will.will_delay_interval_sec.unwrap_or(0)))
 }
 
-/// Puts wills when they are due, until the service stops. The connections that a stop closes leave theirs in the store.
+/// Puts wills when they are due, until the service stops. The wills of connections closed by the shutdown
+/// stay in the store.
 pub(in crate::device) async fn put_wills(server: Arc<DeviceServer>) {
     let run = async {
         loop {
-            // After a failure of the journal the wills are recovered, and come again.
+            // After a journal failure, the wills are recovered and become due again.
             if put_due(&server).await != Ok(true) {
                 let _ = tokio::time::timeout(LOOK_EVERY, server.wills.notified()).await;
             }
@@ -55,7 +56,7 @@ pub(in crate::device) async fn put_wills(server: Arc<DeviceServer>) {
     server.quiesce.run_until_cancelled(run).await;
 }
 
-/// Returns whether any were due.
+/// Puts the wills that are due, and returns whether there were any.
 async fn put_due(server: &DeviceServer) -> Result<bool, Stopped> {
     let core = server.core.newest().await?;
     let due = core.ask(Lane::Intake, |answer| Command::Hosted(HostedCommand::DueWills { answer })).await?;
@@ -65,7 +66,8 @@ async fn put_due(server: &DeviceServer) -> Result<bool, Stopped> {
     put(&core, server, due, true).await.map(|()| true)
 }
 
-/// Ends the wills of a device's earlier connections, so that none follows what its new connection publishes.
+/// Puts the pending wills of a device's earlier connections, so that none arrives after the new connection's
+/// publications.
 pub(super) async fn put_owed(
     core: &CoreHandle,
     server: &DeviceServer,

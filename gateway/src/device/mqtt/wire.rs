@@ -1,6 +1,7 @@
-//! Reads and writes the packets of one connection. The rest of the code sees MQTT 5 only: 3.1.1 is translated here.
+//! Reads and writes the packets of one connection. The rest of the code sees only MQTT 5, because 3.1.1 is
+//! translated here.
 //!
-//! This also makes the checks of the standard that the codec leaves out.
+//! This module also performs the checks that the standard requires and the codec omits.
 
 use std::io;
 use std::num::NonZeroU16;
@@ -22,12 +23,12 @@ use super::websocket::Framing;
 use crate::device::attachment::{Failure, Outlet};
 use crate::net::{Partial, Pipe};
 
-/// The longest CONNECT, will included.
+/// The maximum size of a CONNECT, including its will.
 const CONNECT_BYTES_MAX: usize = 16 * 1024;
-/// How long the close frame of a WebSocket may take to write.
+/// The timeout for writing a WebSocket close frame.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// First bytes of packets.
+/// The first byte of each packet type.
 const CONNECT: u8 = 0x10;
 const PUBLISH: u8 = 0x30;
 const SUBSCRIBE: u8 = 0x82;
@@ -35,7 +36,7 @@ const PINGREQ: u8 = 0xC0;
 const DISCONNECT: u8 = 0xE0;
 
 enum Codec {
-    /// Until CONNECT tells.
+    /// The version is not known until CONNECT arrives.
     Unknown,
     V3(v3::Codec),
     V5(v5::Codec),
@@ -43,10 +44,10 @@ enum Codec {
 
 pub(super) struct Wire {
     pipe: Pipe,
-    /// Set for MQTT over WebSocket.
+    /// The WebSocket framing, for MQTT over WebSocket.
     framing: Option<Box<Framing>>,
     codec: Codec,
-    /// Both buffers are freed when they are empty.
+    /// The input and output buffers, each freed when it is empty.
     input: BytesMut,
     output: BytesMut,
     input_bytes_max: usize,
@@ -54,10 +55,10 @@ pub(super) struct Wire {
     output_bytes_max: usize,
     write_stall: Duration,
     has_connect: bool,
-    /// MQTT 3.1 has no Session Present flag.
+    /// Whether the client uses MQTT 3.1, which has no Session Present flag.
     is_v31: bool,
     is_accepted: bool,
-    /// The client no longer reads. What it has sent still counts.
+    /// Whether a write failed because the client closed its socket. Its remaining input is still processed.
     is_deaf: bool,
 }
 
@@ -99,7 +100,8 @@ impl Wire {
         self.pipe.count_if_empty();
     }
 
-    /// Waits for more input, and returns whether it had MQTT bytes rather than only WebSocket framing. Cancel safe.
+    /// Waits for more input, and returns whether it had MQTT bytes rather than only WebSocket framing. Cancel
+    /// safe.
     pub(super) async fn read(&mut self) -> Result<bool, Failure> {
         if self.has_close_frame() {
             return Err(Failure::Closed);
@@ -118,7 +120,8 @@ impl Wire {
         self.framing.as_ref().is_some_and(|framing| framing.is_closed())
     }
 
-    /// Returns whether the client had read everything when it closed the connection. Call it after a failed read.
+    /// Returns whether the client had read everything when it closed the connection. Call it after a failed
+    /// read.
     pub(super) fn was_read_to_the_end(&self, failure: &Failure) -> bool {
         matches!(failure, Failure::Closed)
             && !self.is_deaf
@@ -126,7 +129,7 @@ impl Wire {
             && self.pipe.was_read_to_the_end()
     }
 
-    /// Returns the bytes that were written and have not reached the client, if there are any.
+    /// Returns the number of written bytes that have not reached the client, or `None` if there are none.
     pub(super) fn backlog(&self) -> Option<u32> {
         self.pipe.backlog()
     }
@@ -135,7 +138,7 @@ impl Wire {
         self.input.first().is_some_and(|first| first & 0xF0 == PUBLISH)
     }
 
-    /// Returns the buffered input, with the length of the packet that it begins with.
+    /// Returns the size of the buffered input, and the length of its first packet.
     pub(super) fn partial(&self) -> Partial {
         let expected = lengths(&self.input).ok().flatten().map_or(0, |(_, total)| total);
         Partial { received: self.input.len(), expected }
@@ -175,7 +178,7 @@ impl Wire {
             let text = format!("a packet of {total} bytes exceeds the limit of {}", self.input_bytes_max);
             return Err(Fault::new(reason::PACKET_TOO_LARGE, text));
         }
-        // The codec gets only whole packets, because it reserves whatever length is announced.
+        // Pass only whole packets to the codec, because it allocates whatever length is announced.
         let Some(body) = self.input.get(header..total) else { return Ok(None) };
         match (first, self.is_v5()) {
             (PINGREQ, _) | (DISCONNECT, false) if !body.is_empty() => {
@@ -203,7 +206,8 @@ impl Wire {
         Ok(packet)
     }
 
-    /// Adds a packet to the output. Returns false if it is too large for the client, even without its reason string.
+    /// Adds a packet to the output. Returns false if it is too large for the client, even without its reason
+    /// string.
     pub(super) fn send(&mut self, mut packet: Packet) -> bool {
         if let Some((first_byte, id)) = short_form(&packet) {
             let [high, low] = id.get().to_be_bytes();
@@ -228,14 +232,14 @@ impl Wire {
         })
     }
 
-    /// Sends a successful CONNACK, and allows packets of this length from now on.
+    /// Sends a successful CONNACK, and raises the packet size limit to `input_bytes_max`.
     pub(super) fn accept(&mut self, input_bytes_max: usize, mut ack: ConnectAck) {
         (self.input_bytes_max, self.is_accepted) = (input_bytes_max, true);
         ack.session_present &= !self.is_v31;
         self.send(Packet::ConnectAck(Box::new(ack)));
     }
 
-    /// Says why the connection ends, as far as the client's version can.
+    /// Sends the reason for closing the connection, in as much detail as the client's MQTT version allows.
     pub(super) fn refuse(&mut self, fault: &Fault, other_server: Option<&str>) {
         let (reason_string, server_reference) =
             (Some(fault.text.as_str().into()), other_server.map(Into::into));
@@ -265,7 +269,7 @@ impl Wire {
     pub(super) async fn close(mut self) {
         self.discard_input();
         if self.framing.is_some() {
-            // A client that is gone does not need it.
+            // Ignore the error, because a disconnected client needs no close frame.
             let _ = self.pipe.write(Framing::close_frame(), CLOSE_TIME_MAX).await;
         }
         self.pipe.close().await;
@@ -302,7 +306,7 @@ fn lengths(input: &[u8]) -> Result<Option<(usize, usize)>, Fault> {
     if input.len() > 4 { Err(malformed("the length has more than four bytes")) } else { Ok(None) }
 }
 
-/// Whether a filter in the body of a 3.1.1 SUBSCRIBE has more than a QoS in its last byte.
+/// Returns `true` if any filter in the body of a 3.1.1 SUBSCRIBE has bits other than a QoS in its last byte.
 fn has_reserved_bits(body: &[u8]) -> bool {
     let mut rest = body.get(2..).unwrap_or_default();
     while let Some((length, filter)) = rest.split_first_chunk()
@@ -374,7 +378,7 @@ fn reason_string(packet: &mut Packet) -> Option<&mut Option<bytestring::ByteStri
     }
 }
 
-/// A successful PUBACK or PUBREC.
+/// Builds a successful PUBACK or PUBREC.
 pub(super) fn ack(packet_id: NonZeroU16) -> PublishAck {
     PublishAck {
         packet_id,
@@ -384,14 +388,14 @@ pub(super) fn ack(packet_id: NonZeroU16) -> PublishAck {
     }
 }
 
-/// A PUBREL or PUBCOMP.
+/// Builds a PUBREL or PUBCOMP.
 pub(super) fn ack2(packet_id: NonZeroU16, is_known: bool) -> PublishAck2 {
     let reason_code = if is_known { PublishAck2Reason::Success } else { PublishAck2Reason::PacketIdNotFound };
     PublishAck2 { packet_id, reason_code, properties: Vec::new(), reason_string: None }
 }
 
-/// Returns the first byte and the packet id of an acknowledgement that needs no reason code, as in 3.1.1. PUBREL never
-/// gets one, because Paho for Python 1.6 fails on it.
+/// Returns the first byte and the packet id of an acknowledgement that needs no reason code, as in 3.1.1.
+/// PUBREL never gets one, because Paho for Python 1.6 fails on it.
 fn short_form(packet: &Packet) -> Option<(u8, NonZeroU16)> {
     match packet {
         Packet::PublishAck(ack) if ack.reason_code == PublishAckReason::Success => {
@@ -454,7 +458,7 @@ fn from_v3(packet: v3::Packet) -> Result<Packet, Fault> {
     })
 }
 
-/// Returns `None` for what 3.1.1 cannot say.
+/// Converts a packet to MQTT 3.1.1. Returns `None` if that version has no equivalent.
 fn to_v3(packet: Packet) -> Option<v3::Packet> {
     Some(match packet {
         Packet::ConnectAck(ack) => {

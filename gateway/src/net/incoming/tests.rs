@@ -1,4 +1,4 @@
-//! Tests of the budget, in paused time.
+//! Tests of the incoming memory budget, using paused time.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -18,7 +18,7 @@ fn begin(budget: &IncomingBudget, sender: Sender, received: usize, expected: usi
     (upload, may_read)
 }
 
-/// Returns how the upload ends, and after how many simulated seconds.
+/// Returns the upload's result, and the simulated seconds that it took.
 async fn outcome(upload: &mut Upload) -> (Result<(), UploadError>, u64) {
     let start = tokio::time::Instant::now();
     (upload.watch().await, start.elapsed().as_secs())

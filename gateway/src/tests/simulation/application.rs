@@ -1,7 +1,8 @@
-//! The MQ applications: a sender of the messages for devices, and a reader of devices' puts, reports and dead letters.
+//! The simulated MQ applications: a sender of messages for devices, and a reader of devices' puts, reports
+//! and dead letters.
 //!
-//! Each unit of work includes a marker message. After a broken commit the marker shows the outcome, so the history holds only
-//! what was committed.
+//! Each unit of work includes a marker message. After an interrupted commit, the marker shows the outcome, so
+//! the history records only what was committed.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -118,7 +119,8 @@ impl Application {
         }
     }
 
-    /// Connects and resolves the last unit of work. The exclusive open fails until the previous connection has ended.
+    /// Connects and resolves the last unit of work. The exclusive open fails until the previous connection
+    /// has closed.
     async fn connect(&self, markers: &str) -> Result<Session, ClientError> {
         let options = ConnectOptions::parse(&format!("DEV.ADMIN.SVRCONN/TCP/{}(1414)", self.host)).unwrap();
         let mut connection =
@@ -161,7 +163,7 @@ impl Application {
         }
     }
 
-    /// Identifies a message that was got, and checks its content.
+    /// Identifies a retrieved message, and checks its content.
     fn interpret(&self, Got { md, mut data, .. }: Got) -> (usize, Event) {
         let header = (md.format == FormatName::DEAD_LETTER_HEADER).then(|| {
             let header =
@@ -181,7 +183,8 @@ impl Application {
         self.run.require(message, is_whole(message, data), "the dead letter has other data");
         let destination = format!("{} {}", header.dest_q_name, header.dest_q_mgr_name);
         let named = (0..=REMOVED_DEVICE).find(|device| destination.contains(&device_name(*device)));
-        // A letter has the address that the application used, even if an exit has redirected the message.
+        // A dead letter has the address that the application used, even if an exit has redirected the
+        // message.
         let recipients = message.recipients();
         let device = if recipients.len() == 1 { Some(recipients.start) } else { named };
         (number, Event::DeadLetter { device, reason: header.reason })
@@ -217,7 +220,7 @@ impl Application {
     }
 }
 
-/// Whether `data` is that of the message, before or after the exits.
+/// Returns `true` if `data` is the message's complete data, before or after the exits.
 fn is_whole(message: &Message, data: &[u8]) -> bool {
     data == message.data() || data == message.changed_data()
 }

@@ -1,5 +1,5 @@
-//! What the parts of a simulation share without handing it around: chance, links that were cut, and the trace. All of a
-//! simulation runs on one thread, and each thread has at most one.
+//! The thread-local state of a simulation: the random number generator, partitioned links, and the trace. A
+//! simulation runs on one thread, and each thread runs at most one.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -16,9 +16,9 @@ use turmoil::net::TcpStream;
 #[derive(Debug)]
 struct Context {
     chance: StdRng,
-    /// The sockets that are open, in the order in which they were.
+    /// The open sockets, in the order in which they were opened.
     sockets: Vec<(IpAddr, Weak<Socket>)>,
-    /// How often each link was cut.
+    /// The number of times each link has been broken.
     cuts: BTreeMap<(IpAddr, IpAddr), u64>,
     trace: Vec<Sent>,
     aim: Option<Aim>,
@@ -35,7 +35,7 @@ pub(super) struct SendBuffer {
     pub(super) writer: Option<Waker>,
 }
 
-/// A fault that waits for the so many-th send on a link, to come while those bytes are on their way.
+/// A pending fault that fires after a number of sends on a link, while the last send's bytes are in flight.
 #[derive(Debug, Clone, Copy)]
 struct Aim {
     link: (IpAddr, IpAddr),
@@ -43,27 +43,27 @@ struct Aim {
     sends: u64,
 }
 
-/// Which sends count.
+/// The kind of send that counts toward a fault trigger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Target {
     All,
-    /// Commits of units of work, and the answers to them.
+    /// MQCMIT requests and their replies.
     Commits,
 }
 
 impl Target {
     fn is(self, bytes: &[u8]) -> bool {
         let commits = [SegmentType::MQCMIT, SegmentType::MQCMIT_REPLY];
-        // Head of a segment: its type is the tenth byte.
+        // The type is the tenth byte of a segment header.
         let kind = bytes.get(9).filter(|_| bytes.starts_with(b"TSH"));
         self == Self::All || kind.is_some_and(|kind| commits.iter().any(|commit| commit.0 == *kind))
     }
 }
 
-/// None when it was hung up.
+/// A simulated socket, or `None` once it has been closed.
 pub(super) type Socket = Mutex<Option<TcpStream>>;
 
-/// Bytes that went into a socket.
+/// A trace entry for one write to a socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Sent {
     pub(crate) at: Duration,
@@ -77,7 +77,7 @@ thread_local! {
     static CONTEXT: RefCell<Option<Context>> = const { RefCell::new(None) };
 }
 
-/// A simulation begins on this thread; it ends with this.
+/// Holds this thread's simulation context, and clears it on drop.
 #[derive(Debug)]
 pub(crate) struct Guard(());
 
@@ -96,7 +96,7 @@ impl Guard {
         Self(())
     }
 
-    /// What was sent.
+    /// Takes the trace of all writes.
     pub(crate) fn trace(&self) -> Vec<Sent> {
         with(|context| std::mem::take(&mut context.trace)).unwrap_or_default()
     }
@@ -112,7 +112,7 @@ fn with<T>(f: impl FnOnce(&mut Context) -> T) -> Option<T> {
     CONTEXT.with(|current| current.borrow_mut().as_mut().map(f))
 }
 
-/// A number below `sides`.
+/// Returns a random number below `sides`.
 pub(crate) fn roll(sides: u64) -> u64 {
     with(|context| context.chance.random_range(0..sides)).unwrap_or_default()
 }
@@ -126,17 +126,17 @@ pub(super) fn pick<T: Copy>(choices: &[T]) -> T {
     choices[roll(choices.len() as u64) as usize]
 }
 
-/// Up to so many milliseconds.
+/// Returns a random duration of up to `milliseconds_max`.
 pub(crate) fn moment(milliseconds_max: u64) -> Duration {
     Duration::from_micros(roll(milliseconds_max * 1000 + 1))
 }
 
-/// Fills with bits that the seed decides. False outside of a simulation.
+/// Fills `bytes` from the seeded generator. Returns `false` outside a simulation.
 pub(crate) fn random(bytes: &mut [u8]) -> bool {
     with(|context| context.chance.fill_bytes(bytes)).is_some()
 }
 
-/// A socket of a host is open.
+/// Registers a host's newly opened socket.
 pub(super) fn opened(host: IpAddr, socket: &Arc<Socket>) {
     with(|context| {
         context.sockets.retain(|(_, socket)| socket.strong_count() > 0);
@@ -155,7 +155,7 @@ pub(super) fn send_buffer(from: SocketAddr, to: SocketAddr) -> Arc<Mutex<SendBuf
     with(shared).unwrap_or_default()
 }
 
-/// Records that a task has panicked, which its runtime would hide.
+/// Records that a task has panicked, because its runtime would hide the panic.
 pub(super) fn set_panicked() {
     with(|context| context.has_panicked = true);
 }
@@ -164,7 +164,7 @@ pub(super) fn take_panic() -> bool {
     with(|context| std::mem::take(&mut context.has_panicked)).unwrap_or_default()
 }
 
-/// The sockets of a host, in the order in which they were opened.
+/// Returns a host's sockets, in the order in which they were opened.
 pub(super) fn sockets(host: IpAddr) -> Vec<Arc<Socket>> {
     let of_host = |context: &mut Context| {
         let of_host = context.sockets.iter().filter(|(local, _)| *local == host);
@@ -173,22 +173,22 @@ pub(super) fn sockets(host: IpAddr) -> Vec<Arc<Socket>> {
     with(of_host).unwrap_or_default()
 }
 
-/// Notes that a link was cut: what was connected over it is dead, though nobody has told either end.
+/// Records that a link was broken. Its existing connections no longer work, but neither end is notified.
 pub(crate) fn cut(a: IpAddr, b: IpAddr) {
     with(|context| *context.cuts.entry(link(a, b)).or_default() += 1);
 }
 
-/// How often a link was cut.
+/// Returns the number of times a link has been broken.
 pub(super) fn cuts(a: IpAddr, b: IpAddr) -> u64 {
     with(|context| context.cuts.get(&link(a, b)).copied()).flatten().unwrap_or_default()
 }
 
-/// Aims the next fault at a link: that comes with so many sends.
+/// Arms the next fault to fire after `sends` matching sends on a link.
 pub(crate) fn aim(a: IpAddr, b: IpAddr, at: Target, sends: u64) {
     with(|context| context.aim = Some(Aim { link: link(a, b), at, sends }));
 }
 
-/// Whether what was aimed at is there. Once.
+/// Returns `true`, once, when the armed fault is due.
 pub(crate) fn hits() -> bool {
     with(|context| context.aim.take_if(|aim| aim.sends == 0).is_some()).unwrap_or_default()
 }

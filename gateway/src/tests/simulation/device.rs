@@ -1,4 +1,5 @@
-//! The protocol-independent parts of a simulated device: the firmware's reaction to a message, its puts, and its link.
+//! The protocol-independent parts of a simulated device: the firmware's reaction to a message, its puts, and
+//! its link.
 
 mod http;
 mod mqtt;
@@ -23,7 +24,7 @@ use super::scenario::{self, Protocol, device_name};
 use super::workload::{ExitAction, Message, Reaction, Route, find_tag};
 use crate::clock;
 
-/// The reason with which devices reject a message. An MQTT reason code has to select it.
+/// The reason with which devices reject a message. It must be one that an MQTT reason code maps to.
 pub(super) const REJECTED: Reason = Reason::FORMAT_ERROR;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -89,7 +90,7 @@ impl Device {
         }
     }
 
-    /// Runs a connection until it fails or the device goes offline, and then waits for the time to reconnect.
+    /// Runs a connection until it fails or the device goes offline, and then waits before the next reconnect.
     async fn stay_online(&self, connection: impl Future<Output = io::Result<()>>) {
         let goes_offline = async {
             tokio::time::sleep(moment(ONLINE_MS_MAX)).await;

@@ -1,4 +1,4 @@
-//! An exit and an undelivered rule that do what the workload says for each message.
+//! An exit and an undelivered rule that perform the workload's scripted action for each message.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,8 @@ use super::scenario::{EXIT_TIME_LIMIT_MS, device_name};
 use super::workload::{EXIT_EXPIRY, ExitAction, Message, SUFFIX, find_tag};
 use super::world::FAULT_PERIOD;
 
-/// When the cause of the permanent refusals and failures is repaired. That is after the other faults have stopped.
+/// The time at which the cause of the permanent refusals and failures is repaired, after the other faults
+/// have stopped.
 const REPAIRED_AT: Duration = FAULT_PERIOD.saturating_add(Duration::from_secs(5));
 
 pub(super) fn registry(run: &Arc<Run>) -> Registry {
@@ -25,7 +26,7 @@ pub(super) fn registry(run: &Arc<Run>) -> Registry {
     registry
 }
 
-/// Returns what the scripted rule finally does with a message.
+/// Returns the scripted rule's final action for a message.
 pub(super) fn final_action(message: &Message) -> UndeliveredAction {
     [UndeliveredAction::Discard, UndeliveredAction::Park, UndeliveredAction::ReportOptions]
         [message.number % 3]
@@ -38,7 +39,8 @@ impl Scripted {
         &self.0.scenario.messages[find_tag(message.bytes()).expect("every message has a tag").0]
     }
 
-    /// Whether this attempt is among the first `attempts`, which it then records.
+    /// Returns `true`, and records the event, if the exit is to stop the message. It stops the first
+    /// `attempts` attempts, but none after `REPAIRED_AT`.
     fn stops(&self, message: &Message, attempts: u32) -> bool {
         let earlier = self
             .0

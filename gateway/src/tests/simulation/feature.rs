@@ -1,4 +1,4 @@
-//! The features that a seed combines, and the count of how often they occurred.
+//! The features that a seed combines, and coverage counts for them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -30,11 +30,11 @@ features! {
         MqttAndHttp NativeAndHttp TwoReceivers FailingDisk FullDisk
 }
 
-/// Counts over many seeds.
+/// Coverage counts over many seeds.
 #[derive(Debug, Default)]
 pub(super) struct Coverage {
     seeds: u64,
-    /// Seeds by pair of features. A feature's own count is that of its pair with itself.
+    /// The number of seeds with each pair of features. A feature's own count is that of its pair with itself.
     pairs: BTreeMap<(Feature, Feature), u64>,
     outcomes: BTreeMap<String, u64>,
 }

@@ -35,9 +35,9 @@ pub(super) enum Event {
     Stored {
         device: usize,
     },
-    /// The application got a device's put.
+    /// The application retrieved a device's put.
     Got,
-    /// The application got a dead letter. `device` is `None` for a device's put and for a whole class.
+    /// The application retrieved a dead letter. `device` is `None` for a device's put and for a whole class.
     DeadLetter {
         device: Option<usize>,
         reason: Reason,
@@ -53,7 +53,7 @@ pub(super) enum Event {
         id: Id,
     },
 
-    // These concern no single message.
+    // The following events concern no single message.
     /// A service crashed or its disk failed, which loses non-persistent messages.
     Restart {
         host: String,
@@ -91,7 +91,7 @@ pub(super) struct History {
 struct WatchedDisk {
     host: &'static str,
     disk: Arc<Disk>,
-    /// The message of each tagged record.
+    /// The message number of each tagged record.
     records: BTreeMap<Id, usize>,
     uncommitted: BTreeMap<UnitId, Vec<Id>>,
 }

@@ -1,4 +1,5 @@
-//! A service on a simulated host, with a disk that survives its crashes. It lacks only signals, the admin listener and threads.
+//! A service on a simulated host, with a disk that survives its crashes. It is the real service except for
+//! signals, the admin listener and threads.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,7 +24,7 @@ pub(super) const HTTP_PORT: u16 = 8080;
 const QUEUES: &str = "DEFINE QLOCAL(GATE1) USAGE(XMITQ)\nDEFINE QLOCAL(MQE.SYNCQ) DEFPSIST(YES)\n\
     DEFINE QLOCAL(REPORTS)\nDEFINE QLOCAL(SALES)\nDEFINE QLOCAL(SENDER.UNITS)\nDEFINE QLOCAL(READER.UNITS)\n";
 
-/// The longest sync in milliseconds, and that of every third one.
+/// The maximum duration of a sync in milliseconds, and of a slow one. A third of the syncs are slow.
 const SYNC_MS_MAX: u64 = 4;
 const SLOW_SYNC_MS_MAX: u64 = 300;
 
@@ -115,7 +116,7 @@ impl Host {
     }
 }
 
-/// Does the work of the store's committer.
+/// Simulates the store's committer.
 async fn sync(disk: Arc<Disk>) {
     loop {
         disk.submitted().await;

@@ -1,11 +1,13 @@
-//! The model: checks the history of a run against the manual's guarantees. It shares no code with the services.
+//! The model: checks the history of a run against the manual's guarantees. It shares no code with the
+//! services.
 //!
 //! 1. Every accepted message has exactly one accounted outcome for each recipient, and a cause for it.
 //! 2. Messages arrive in order.
 //! 3. Every requested report arrives once, or is counted as dropped.
 //! 4. Nothing is acknowledged before it is durable.
 //!
-//! `world` checks that everything drains. Applications and devices check each message's content when they receive it.
+//! `world` checks that everything drains. Applications and devices check each message's content when they
+//! receive it.
 
 mod order;
 mod outcome;
@@ -21,7 +23,7 @@ use super::workload::{Message, Route};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Violation {
-    /// The messages whose history explains it.
+    /// The messages whose history explains the violation.
     pub(super) messages: Vec<usize>,
     pub(super) text: String,
 }
@@ -93,7 +95,7 @@ impl Model<'_> {
         self.history.iter().any(|entry| matches(&entry.event))
     }
 
-    /// Returns the guarantee of a device's protocol. That of HTTP is always exactly once.
+    /// Returns the guarantee of a device's main protocol. HTTP is always exactly once.
     fn guarantee(&self, device: usize) -> Guarantee {
         match self.scenario.devices.get(device).and_then(Device::mqtt) {
             Some(client) if client.qos == 0 => Guarantee::AtMostOnce,
@@ -104,7 +106,8 @@ impl Model<'_> {
         }
     }
 
-    /// Returns the guarantee of deliveries. The native protocol receives a message again that is unsettled over HTTP.
+    /// Returns the guarantee for deliveries to a device. A message that is unsettled over HTTP is delivered
+    /// again over the native protocol.
     fn delivery_guarantee(&self, device: usize) -> Guarantee {
         match self.scenario.devices.get(device) {
             Some(plan) if plan.has_two_receivers() && plan.mqtt().is_none() => Guarantee::AtLeastOnce,
@@ -138,7 +141,8 @@ impl Model<'_> {
                 (self.count(message, &Event::Accepted), self.count(message, &Event::Refused));
             let copies = self.count(message, &Event::Got) + letters;
 
-            // A QoS 0 publication does not wait for a full queue, or for exits that an earlier put has stopped.
+            // A QoS 0 publication does not wait for a full queue, or for exits that an earlier put has
+            // stopped.
             let stopped_exits = Event::DeadLetter { device: None, reason: Reason::Q_MGR_QUIESCING };
             let was_blocked = self.count(message, &stopped_exits) > 0
                 && self.occurred(|event| *event == Event::StoppedByExit);

@@ -1,5 +1,5 @@
-//! Sockets of the simulated network, used as real ones are. A link that is cut says nothing: probes find out, as the
-//! kernel's do ([`PROBE_EVERY`]).
+//! Simulated sockets with the interface of real ones. A broken link gives no error until a keepalive probe
+//! detects it, as in a real kernel ([`PROBE_EVERY`]).
 
 use std::fmt;
 use std::future::poll_fn;
@@ -22,10 +22,10 @@ use super::context::{self, SendBuffer, Socket};
 use super::host::{HTTP_PORT, MQTT_PORT, NATIVE_PORT};
 use crate::clock;
 
-/// How often a socket looks whether its peer can be reached; the real one does it after a minute.
+/// The interval between keepalive probes. A real socket starts probing after a minute.
 const PROBE_EVERY: Duration = Duration::from_secs(5);
 
-/// The bytes that the gateway can write to a device before that reads them.
+/// The number of bytes that the gateway can write to a device before the device must read.
 const SEND_BUFFER_BYTES: usize = 24 << 10;
 
 /// Connects to a queue manager.
@@ -40,7 +40,8 @@ pub(crate) async fn connect(options: &ConnectOptions) -> Result<Connection, Clie
     }
 }
 
-/// A host's kernel: it hangs up when its processes are gone, in an order that the seed decides.
+/// A host's simulated kernel. When the host's processes exit, it closes their sockets in a deterministic
+/// order.
 #[derive(Debug)]
 pub(crate) struct Kernel {
     host: String,
@@ -56,9 +57,10 @@ impl Kernel {
         &self.host
     }
 
-    /// The processes of the host are killed in its next tick.
+    /// Kills the host's processes in its next tick.
     pub(crate) fn kill(&self) {
-        // A stored permit would outlive a host that has already exited, and be taken by its next start.
+        // Do not store a permit, because it would outlive a host that has already exited, and be consumed by
+        // its next start.
         self.killed.notify_waiters();
     }
 
@@ -114,7 +116,7 @@ pub(crate) struct Stream {
     socket: Arc<Socket>,
     local: SocketAddr,
     peer: SocketAddr,
-    /// How often its link had been cut when it was connected.
+    /// The number of times the link had been broken when this socket connected.
     cuts: u64,
     probe: Pin<Box<Sleep>>,
     outgoing: Arc<Mutex<SendBuffer>>,
@@ -154,7 +156,7 @@ impl Stream {
         SEND_BUFFER_BYTES - buffer.bytes
     }
 
-    /// Whether the peer has read everything, so that its close is not a reset.
+    /// Returns `true` if the peer has read everything, so that its close is not a reset.
     pub(crate) fn was_read_to_the_end(&self) -> bool {
         self.outgoing.lock().unwrap().bytes == 0
     }
@@ -174,7 +176,7 @@ impl Stream {
         Self::new(TcpStream::connect((host, port)).await?)
     }
 
-    /// Returns when it can be read, or written if that is of interest too.
+    /// Waits until the socket is ready for any operation in `interest`.
     pub(crate) async fn ready(&mut self, interest: Interest) -> io::Result<Ready> {
         poll_fn(|cx| self.poll_ready(interest, cx)).await
     }
@@ -184,7 +186,7 @@ impl Stream {
         self.with(|socket| {
             let mut ready = Ready::EMPTY;
             let mut byte = [0];
-            // Whoever reads finds the error.
+            // An error also counts as readable, and is returned by the read.
             if interest.is_readable() && socket.poll_peek(cx, &mut ReadBuf::new(&mut byte)).is_ready() {
                 ready |= Ready::READABLE;
             }
@@ -199,7 +201,7 @@ impl Stream {
         })?
     }
 
-    /// Fails where it was hung up.
+    /// Runs `f` on the socket. Fails if the kernel has closed it.
     fn with<T>(&self, f: impl FnOnce(&mut TcpStream) -> io::Result<T>) -> io::Result<T> {
         let mut socket = self.socket.lock().unwrap_or_else(PoisonError::into_inner);
         f(socket.as_mut().ok_or(io::ErrorKind::BrokenPipe)?)
@@ -232,7 +234,7 @@ impl Stream {
         poll_fn(|cx| Pin::new(&mut *self).poll_shutdown(cx)).await
     }
 
-    /// Whether the peer can be reached, as far as probes have told.
+    /// Runs the keepalive probes that are due, and fails if they find the link broken.
     fn probe(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         while self.probe.as_mut().poll(cx).is_ready() {
             if context::cuts(self.local.ip(), self.peer.ip()) > self.cuts {

@@ -1,5 +1,6 @@
-//! The operator of a service. While faults are injected, it acts at random. Afterwards it only repairs the queues that it
-//! blocked and the obstacles that `status`, `devices list` and `park list` show, so anything else has to recover by itself.
+//! The simulated operator of a service. While faults are injected, it acts at random. Afterwards it only
+//! unblocks the queues that it blocked, and fixes the problems that `status`, `devices list` and `park list`
+//! show. Everything else must recover automatically.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -44,7 +44,7 @@ impl Run {
         self.now() >= FAULT_PERIOD
     }
 
-    /// Records an event of a message, after everything that is durable by now.
+    /// Records an event for a message, after recording everything that is durable so far.
     pub(super) fn record(&self, message: usize, event: Event) {
         let mut history = self.history();
         history.read_disks();
@@ -62,7 +62,7 @@ impl Run {
         }
     }
 
-    /// Whether the sender of a message has finished with it.
+    /// Returns `true` if the sender of a message has finished sending it.
     pub(super) fn is_sent(&self, message: usize) -> bool {
         self.history()
             .events_of(message)

@@ -1,7 +1,7 @@
 //! The configuration and the devices that a seed chooses.
 //!
-//! Each feature is switched on or off for a whole run. A run with few features lets the model check them strictly, and one
-//! with many tests how they combine.
+//! Each feature is switched on or off for a whole run. A run with few features lets the model check them
+//! strictly, and one with many tests how they combine.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -11,7 +11,7 @@ use super::context::{chance, pick, roll};
 use super::feature::Feature::{self, *};
 use super::workload::{self, Message};
 
-/// The first devices are the members of the class.
+/// The number of class members, which are the first devices.
 pub(super) const MEMBERS: usize = 3;
 /// A device that the gateway does not know until the operator adds it.
 pub(super) const UNKNOWN_DEVICE: usize = 6;
@@ -51,7 +51,7 @@ pub(super) struct MqttClient {
 pub(super) enum Session {
     Persistent,
     Clean,
-    /// It expires a few seconds after a disconnection. MQTT 5 only.
+    /// The session expires a few seconds after a disconnection. MQTT 5 only.
     Expiring,
 }
 
@@ -75,7 +75,7 @@ impl Device {
         self.also_http == AlsoHttp::PutsAndReceives
     }
 
-    /// Whether its main protocol lets it reject or release a message.
+    /// Returns `true` if the device's main protocol lets it reject or release a message.
     pub(super) fn can_refuse(&self) -> bool {
         self.mqtt().is_none_or(|client| client.is_v5 && client.qos > 0)
     }
@@ -86,15 +86,15 @@ pub(super) struct Scenario {
     pub(super) features: BTreeSet<Feature>,
     /// The devices that connect, including [`UNKNOWN_DEVICE`].
     pub(super) devices: Vec<Device>,
-    /// Indexed by message number.
+    /// The messages, indexed by their number.
     pub(super) messages: Vec<Message>,
     /// The gateway's configuration without its limits.
     settings: String,
-    /// The limits at the start, and the ones that reloads alternate with them.
+    /// The initial limits, and a second set. Reloads switch between the two.
     limits: [Limits; 2],
 }
 
-/// Lines for the sections that a reload applies.
+/// Configuration lines for the sections that a reload applies.
 #[derive(Debug, Default)]
 struct Limits {
     devices: String,
@@ -131,7 +131,8 @@ impl Scenario {
         let Limits { devices, class, park } = limits.map_or(&none, |index| &self.limits[index]);
         let listed = (0..=REMOVED_DEVICE).filter(|device| *device != UNKNOWN_DEVICE);
         let listed: Vec<String> = listed.map(device_name).collect();
-        // A device that crashes with unread data resets its connection, which the delivery limit does not count.
+        // A device that crashes with unread data resets its connection, which the delivery limit does not
+        // count.
         let needs_limit = self.has(PoisonMessages) && !devices.contains("in_doubt_seconds_max");
         let last_resort = if needs_limit { "in_doubt_seconds_max = 240\n" } else { "" };
         let order = if self.has(Fifo) { "fifo" } else { "priority" };
@@ -191,7 +192,7 @@ impl Scenario {
         let dependent = [
             (PutWait, self.has(RemoteSource)),
             (BodyFiles, self.has(LargeMessages) && is_fast),
-            // The other rules would retry such a message for ever.
+            // Only these two rules apply, because the others would retry a refused group forever.
             (GroupsRefused, self.has(Groups) && (self.has(FleetRule) || self.has(DlqRule))),
         ];
         self.features.extend(
@@ -263,7 +264,7 @@ impl Scenario {
             let (scope, rate) = pick(&[("device", 2_000), ("device", 8_000), ("fleet", 8_000)]);
             writeln!(text, "[limits]\n{scope}_bytes_per_second_max = {rate}").unwrap();
         }
-        // It is never combined with a byte rate.
+        // `TightMemory` is never combined with a byte rate, so `[limits]` appears only once.
         if self.has(TightMemory) {
             text.push_str("[limits]\nincoming_bytes_max = 1048576\nupload_stall_seconds_max = 5\n");
         }
@@ -301,7 +302,8 @@ impl Scenario {
             });
         }
         if self.has(GatewayLimit) {
-            // A message above the limit would wait for ever, which `status` reports.
+            // Keep the byte limit above the largest message, which would otherwise wait forever, as `status`
+            // reports.
             set(if self.has(BodyFiles) || chance(70) {
                 format!("total_messages_max = {}", 2 + roll(10))
             } else {

@@ -16,7 +16,7 @@ const TAG_DIGITS: usize = 4;
 pub(super) const SUFFIX: &[u8] = b" changed";
 /// The expiry that an exit sets.
 pub(super) const EXIT_EXPIRY: Duration = Duration::from_secs(5);
-/// A count of attempts that lasts until the operator repairs the cause.
+/// An attempt count that lasts until the operator repairs the cause.
 pub(super) const ALWAYS: u32 = u32::MAX;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub(super) enum ExitAction {
     Fail(u32),
     /// Exceeds its time limit.
     Stall(u32),
-    /// Takes long, but within its time limit.
+    /// Runs slowly, but within its time limit.
     Delay,
     StopSource(u32),
     AppendSuffix,
@@ -49,12 +49,12 @@ pub(super) enum ExitAction {
     Redirect(usize),
 }
 
-/// A device's reaction to a message. One that its protocol cannot express becomes `Store`.
+/// A device's reaction to a message. A reaction that its protocol cannot express becomes `Store`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Reaction {
     #[default]
     Store,
-    /// Releases it this many times, and then stores it.
+    /// Releases the message this many times, and then stores it.
     Release(u32),
     Reject,
     /// The firmware crashes whenever it has read the message.
@@ -65,7 +65,7 @@ pub(super) enum Reaction {
 pub(super) struct Message {
     pub(super) number: usize,
     pub(super) route: Route,
-    /// When its sender first tries to put it.
+    /// The time at which the sender first tries to put the message.
     pub(super) due: Duration,
     pub(super) filler_bytes: usize,
     pub(super) priority: i32,
@@ -95,7 +95,7 @@ impl Message {
         [&self.data(), suffix].concat().into()
     }
 
-    /// Returns the devices that should receive it.
+    /// Returns the devices that should receive the message.
     pub(super) fn recipients(&self) -> std::ops::Range<usize> {
         match (self.route, self.exit) {
             (Route::FromDevice { .. }, _) => 0..0,
@@ -105,7 +105,7 @@ impl Message {
     }
 }
 
-/// Finds a tag behind any headers. Returns the message's number and the bytes from the tag on.
+/// Finds a tag after any headers. Returns the message's number and the bytes from the tag on.
 pub(super) fn find_tag(bytes: &[u8]) -> Option<(usize, &[u8])> {
     let tagged = &bytes[bytes.windows(TAG.len()).take(2_048).position(|window| window == TAG)?..];
     let digits = tagged.get(TAG.len()..TAG.len() + TAG_DIGITS)?;
@@ -148,7 +148,7 @@ pub(super) fn generate(scenario: &Scenario) -> Vec<Message> {
         messages[roll(count) as usize].filler_bytes = 20_000 + roll(20_000) as usize;
     }
     if scenario.has(TightMemory) {
-        // A burst in which no two messages fit the budget together.
+        // Create a burst in which no two messages fit in the budget together.
         let burst = &mut messages[roll(count) as usize..];
         let due = burst[0].due;
         for message in burst.iter_mut().take(6) {

@@ -24,7 +24,7 @@ use super::run::{Run, Status};
 pub(super) const FAULT_PERIOD: Duration = Duration::from_secs(30);
 /// How long everything may take to drain afterwards.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(600);
-/// How long everything must stay drained, so that a late duplicate would show.
+/// How long everything must stay drained, so that a late duplicate would be detected.
 const QUIET_TIME: Duration = Duration::from_secs(3);
 
 const TICK: Duration = Duration::from_millis(10);
@@ -50,9 +50,9 @@ pub(super) struct World<'a> {
     /// The gateway, and the remote queue manager if there is one.
     services: Vec<Arc<Host>>,
     applications: Vec<Rc<Application>>,
-    /// The outages in progress, with their ends.
+    /// The outages in progress, with their end times.
     outages: Vec<(Duration, Outage)>,
-    /// The link on which a fault waits for traffic.
+    /// The link on which the next fault is armed.
     aimed_at: (usize, usize),
 }
 
@@ -111,7 +111,7 @@ impl World<'_> {
         }
         self.outages.iter_mut().for_each(|(end, _)| *end = Duration::ZERO);
         self.sim.set_max_message_latency(LATENCY_MAX);
-        // When the system was first seen drained, and the length of the history then.
+        // The time at which the system was first seen drained, and the length of the history at that time.
         let mut quiet = (self.sim.elapsed(), 0);
         while (0..100).all(|_| self.advance()) {
             let (now, length) = (self.sim.elapsed(), self.run.history().entries.len());
@@ -152,7 +152,7 @@ impl World<'_> {
         });
     }
 
-    /// Ends the outages that are over, and runs one tick. Returns `false` after a violation.
+    /// Ends the outages that have expired, and runs one tick. Returns `false` after a violation.
     fn advance(&mut self) -> bool {
         for service in 0..self.services.len() {
             // A service exits if its disk fails during a start.
@@ -186,7 +186,7 @@ impl World<'_> {
         history.read_disks();
     }
 
-    /// Returns a server and one of its clients.
+    /// Returns a random server and one of its clients.
     fn some_link(&self) -> (usize, usize) {
         let (applications, source) = (self.services.len(), self.services.len() - 1);
         match roll(6) {
@@ -259,7 +259,7 @@ impl World<'_> {
         }
     }
 
-    /// Names something that has not drained yet.
+    /// Describes something that has not drained yet, if anything.
     fn undrained(&self) -> Option<String> {
         if let Some(unsent) = (0..self.run.scenario.messages.len()).find(|number| !self.run.is_sent(*number))
         {
@@ -283,7 +283,7 @@ impl World<'_> {
         let text = format!(
             "stuck {DRAIN_TIME_MAX:?} after the last fault: {undrained}; the operator sees {said:#?}"
         );
-        // The history of the oldest message that is still on a disk probably explains it.
+        // Attach the oldest message that is still on a disk, because its history probably explains the stall.
         let history = self.run.history();
         let oldest = (0..self.run.scenario.messages.len()).find(|number| {
             let count = |is: fn(&&Event) -> bool| history.events_of(*number).filter(is).count();

@@ -11,7 +11,7 @@ use crate::tests::simulation::application::PROPERTY;
 use crate::tests::simulation::host::HTTP_PORT;
 use crate::tests::simulation::workload::Reaction;
 
-/// A request fails when nothing has arrived for this long.
+/// The time without input after which a request fails.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Default)]

@@ -1,4 +1,4 @@
-//! A device that speaks MQTT 3.1.1 or 5 and stores its session. It shares no code with the gateway's codec.
+//! A simulated MQTT 3.1.1 or 5 device that stores its session. It shares no code with the gateway's codec.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -39,7 +39,8 @@ pub(super) struct State {
     is_subscribed: bool,
     /// The packet ids of received QoS 2 messages that await their PUBREL.
     received: BTreeSet<u16>,
-    /// The publications in flight by packet id, which is the message's number plus one, and whether PUBREC has arrived.
+    /// The publications in flight by packet id, which is the message's number plus one, and whether PUBREC
+    /// has arrived.
     in_flight: BTreeMap<u16, bool>,
 }
 

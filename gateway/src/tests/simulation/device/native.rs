@@ -1,4 +1,4 @@
-//! A device that speaks the native protocol, with the state machine of the device library.
+//! A simulated device that uses the native protocol, with the state machine of the device library.
 
 use std::io;
 use std::time::Duration;
@@ -21,7 +21,7 @@ const WRITE_MS_MAX: u64 = 3;
 pub(super) async fn live(device: &Device) {
     let mut machine = start(device);
     loop {
-        // A connection that is cancelled or crashes may leave the machine ahead of the disk.
+        // A connection that is cancelled or crashes may leave the state machine ahead of the disk.
         let mut is_consistent = false;
         device.stay_online(connect(device, &mut machine, &mut is_consistent)).await;
         if is_consistent {
@@ -76,7 +76,7 @@ fn put_with(device: &Device, sequence: Sequence) -> Option<&Message> {
     device.puts(false).nth(sequence.0 as usize - 1)
 }
 
-/// Performs the machine's actions. Returns whether the connection is still open.
+/// Performs the state machine's actions. Returns whether the connection is still open.
 async fn act(device: &Device, machine: &mut Machine) -> io::Result<bool> {
     while let Some(action) = machine.poll_action() {
         match action {
@@ -119,7 +119,7 @@ async fn act(device: &Device, machine: &mut Machine) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Writes to the device's disk. A crash before the end writes nothing.
+/// Writes to the device's disk. If the device crashes before the write completes, nothing is written.
 async fn write(device: &Device, records: &[DeviceRecord]) {
     tokio::time::sleep(moment(WRITE_MS_MAX)).await;
     records.iter().for_each(|record| device.native.borrow_mut().apply(record));

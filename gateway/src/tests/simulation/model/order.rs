@@ -1,4 +1,4 @@
-//! Checks order as fleet.md#order defines it.
+//! Checks message order, as defined in fleet.md#order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use crate::tests::simulation::feature::Feature;
 use crate::tests::simulation::history::Event;
 use crate::tests::simulation::workload::{ExitAction, Message, Route};
 
-/// A sequence of messages that keep their order.
+/// A sequence of messages whose order must be preserved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stream {
     ToDevice(usize),
@@ -15,7 +15,8 @@ enum Stream {
 }
 
 impl Model<'_> {
-    /// Only a message's first arrival counts, because a repeat or a release lets later ones pass.
+    /// Checks the order of arrivals. Only a message's first arrival counts, because a resend or a release
+    /// lets later ones overtake it.
     pub(super) fn check_order(&mut self) {
         let mut arrived: BTreeMap<Stream, BTreeSet<usize>> = BTreeMap::new();
         let mut was_put_again = false;
@@ -26,7 +27,7 @@ impl Model<'_> {
                 (Event::Read { device }, _) if self.may_be_passed_in_transit(*device) => continue,
                 (Event::Read { device }, _) => Stream::ToDevice(*device),
                 (Event::Got, Route::FromDevice { device, over_http, .. }) => {
-                    // In MQTT, the repeat of a put whose refusal was lost is a new put.
+                    // In MQTT, resending a put whose refusal was lost creates a new put.
                     let is_mqtt = !over_http && self.scenario.devices[device].mqtt().is_some();
                     if is_mqtt && self.count(message, &Event::StoppedByExit) > 0 {
                         continue;
@@ -50,7 +51,8 @@ impl Model<'_> {
         }
     }
 
-    /// Whether the gateway can finish with a message, and continue over another protocol, while the device still downloads it.
+    /// Returns `true` if the gateway can complete a message, and continue over another protocol, while the
+    /// device is still downloading it.
     fn may_be_passed_in_transit(&self, device: usize) -> bool {
         self.scenario.devices[device].has_two_receivers()
             && (self.guarantee(device) == Guarantee::AtMostOnce || self.scenario.has(Feature::InDoubtLimit))

@@ -1,6 +1,6 @@
-//! Accounts for each copy of each message for devices, and for the reports on it.
+//! Accounts for each copy of each message for devices, and for its reports.
 //!
-//! Reports do not name their device, so the copies of a class message are accounted for by number.
+//! Reports do not name their device, so the copies of a class message are only counted.
 
 use mq_wire::{Reason, ReportOptions};
 use mqe_exits::{STOPPED_BY_MSG_EXIT, UndeliveredAction};
@@ -26,14 +26,15 @@ bitflags::bitflags! {
 /// The copies of a message, counted by outcome.
 #[derive(Debug, Default)]
 struct Copies {
-    /// Stored by a device, and certainly known to the gateway as delivered.
+    /// Copies that a device stored, and that the gateway certainly recorded as delivered.
     confirmed: usize,
-    /// Stored by a device whose confirmation may have been lost, so that the copy had another outcome too.
+    /// Copies that a device stored, but whose confirmation may have been lost, so they may have a second
+    /// outcome.
     unconfirmed: usize,
-    /// For a device at QoS 0, and not stored by it.
+    /// Copies for a QoS 0 device that it did not store.
     maybe_sent: usize,
     dead_letters: usize,
-    /// Neither stored nor dead-lettered.
+    /// Copies that were neither stored nor dead-lettered.
     missing: usize,
 }
 
@@ -67,7 +68,8 @@ impl Model<'_> {
         self.check_counters(&unseen, counters);
     }
 
-    /// The counters suffice if each set of them covers all that only this set can account for (Hall's theorem).
+    /// Checks that the counters cover the unobserved outcomes. By Hall's theorem, they do if each subset of
+    /// counters covers all outcomes that only that subset can account for.
     fn check_counters(&mut self, unseen: &[(usize, Counted)], counters: Counters) {
         let values = [counters.reports_dropped, counters.purged, counters.displaced];
         for set in (1..=Counted::all().bits()).map(Counted::from_bits_retain) {
@@ -135,7 +137,7 @@ impl Model<'_> {
         let Copies { confirmed, unconfirmed, maybe_sent, dead_letters, missing } = *copies;
         let unknown = missing + maybe_sent + unconfirmed;
         let may_expire = self.may_expire(message);
-        // A dead letter that expires before it is read has both of these reports.
+        // A dead letter that expires before it is read causes both an exception and an expiration report.
         let may_fail = self.may_be_refused(message) || self.scenario.has(WhenFullDropOldest);
         let expected = [
             (ReportKind::Arrival, ReportOptions::COA, (confirmed + unconfirmed).min(1), 1),
@@ -166,18 +168,20 @@ impl Model<'_> {
     fn unexplained(&self, message: &Message, copies: &Copies) -> usize {
         let exceptions =
             self.count(message, &Event::Report(ReportKind::Exception)).saturating_sub(copies.dead_letters);
-        // An exception report alone is an outcome only if there is to be no dead letter, or that may have expired.
+        // An exception report alone is an outcome only if no dead letter is expected, or if the dead letter
+        // may have expired.
         let ends_alone = self.may_be_discarded(message)
             || self.scenario.has(WhenFullDropOldest)
             || self.may_expire(message);
         let reported = self.count(message, &Event::Report(ReportKind::Expiration))
             + if ends_alone { exceptions } else { 0 };
-        // A class message that ends before it is copied has one outcome for all members.
+        // A class message that is deleted before it is copied has one outcome for all members.
         let is_whole = copies.confirmed + copies.unconfirmed + copies.dead_letters == 0;
         (if is_whole { copies.missing.min(1) } else { copies.missing }).saturating_sub(reported)
     }
 
-    /// Returns the counters that can account for a missing copy, or `None` if its sender allowed it to end silently.
+    /// Returns the counters that can account for a missing copy, or `None` if its sender allowed it to be
+    /// deleted without a report.
     fn counters_for(&self, message: &Message) -> Option<Counted> {
         let requests = |option| message.report.contains(option) && !self.reports_may_vanish(message);
         let (may_expire, may_be_discarded) = (self.may_expire(message), self.may_be_discarded(message));
@@ -187,7 +191,7 @@ impl Model<'_> {
         {
             return None;
         }
-        // Otherwise a message is discarded only together with the storing of its exception report.
+        // Except with these options, a message is discarded only when its exception report is stored.
         let report_is_dispensable =
             message.report.contains(ReportOptions::PASS_DISCARD_AND_EXPIRY | ReportOptions::DISCARD_MSG);
         let may_be_displaced = self.scenario.has(WhenFullDropOldest);
@@ -201,7 +205,7 @@ impl Model<'_> {
         Some(counted)
     }
 
-    /// Whether the run gives a cause for a dead letter with this reason.
+    /// Returns `true` if the run contains a cause for a dead letter with this reason.
     fn has_cause(&self, message: &Message, device: Option<usize>, reason: Reason) -> bool {
         let has = |feature| self.scenario.has(feature);
         let is_stopped = self.count(message, &Event::StoppedByExit) > 0;
@@ -219,7 +223,8 @@ impl Model<'_> {
             Reason::SEGMENTS_NOT_SUPPORTED => has(GroupsRefused) && message.is_grouped,
             Reason::OUTCOME_PENDING => has(InDoubtLimit) || message.reaction == Reaction::Crash,
             REJECTED => message.reaction == Reaction::Reject,
-            // A bad link alone never reaches a delivery limit, and neither does a neighbour of a poison message.
+            // A bad link alone never causes the delivery limit to be reached, and neither does being in
+            // flight with a poison message.
             Reason::BACKOUT_THRESHOLD_REACHED => match message.reaction {
                 Reaction::Release(times) => times >= RELEASES_MAX,
                 reaction => reaction == Reaction::Crash,
@@ -274,16 +279,17 @@ impl Model<'_> {
         message.is_non_persistent && self.occurred(|event| matches!(event, Event::Restart { .. }))
     }
 
-    /// Whether a report inherits an expiry or a lack of persistence from its message.
+    /// Returns `true` if a report may be lost because it inherits its message's expiry or non-persistence.
     fn reports_may_vanish(&self, message: &Message) -> bool {
         self.may_be_lost_in_restart(message)
             || self.may_expire(message) && message.report.contains(ReportOptions::PASS_DISCARD_AND_EXPIRY)
     }
 
-    /// Whether a copy can end otherwise although its device has stored it.
+    /// Returns `true` if a copy can have an outcome other than delivery although its device has stored it.
     fn may_stay_unconfirmed(&self, message: &Message, device: usize) -> bool {
         let plan = self.scenario.devices[device];
-        // The messages in flight of a discarded session wait again, and so do those that change their protocol.
+        // Messages in flight are requeued if their session is discarded, or if they switch to another
+        // protocol.
         let may_wait_again = plan.mqtt().is_some_and(|client| client.session != Session::Persistent)
             || plan.has_two_receivers() && self.delivery_guarantee(device) != Guarantee::ExactlyOnce;
         let may_end_while_waiting =
