@@ -1,4 +1,5 @@
-//! Finds the commit that is being built. Setting `MQE_COMMIT` overrides it, and avoids a rebuild after each commit.
+//! Finds the commit that is being built. Setting `MQE_COMMIT` overrides it, and avoids a rebuild after each
+//! commit.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,7 +12,7 @@ fn main() {
     println!("cargo::rustc-env=MQE_COMMIT={}", commit.as_deref().unwrap_or("unknown commit"));
 }
 
-/// `cargo package` records the commit in the archive.
+/// Reads the commit that `cargo package` records in the archive.
 fn of_package() -> Option<String> {
     let info = fs::read_to_string(".cargo_vcs_info.json").ok()?;
     Some(info.split_once("\"sha1\": \"")?.1.get(..7)?.to_owned())
@@ -20,7 +21,7 @@ fn of_package() -> Option<String> {
 fn of_checkout() -> Option<String> {
     // A source archive may have been unpacked inside an unrelated repository.
     git(&["ls-files", "--error-unmatch", "build.rs"])?;
-    // The reflog changes with every commit, also on a branch whose ref is packed.
+    // Watch the reflog, because it changes with every commit, even on a branch whose ref is packed.
     for file in ["HEAD", "logs/HEAD"].into_iter().filter_map(|name| git(&["rev-parse", "--git-path", name])) {
         if Path::new(&file).exists() {
             println!("cargo::rerun-if-changed={file}");

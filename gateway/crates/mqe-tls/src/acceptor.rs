@@ -1,4 +1,4 @@
-//! The server's end of a handshake.
+//! The server side of the TLS handshake.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::reloading::{Expiry, Reload, Reloading};
 use crate::stream::Stream;
 use crate::verifier::ClientVerifier;
 
-/// Whether clients must present a certificate. One that is presented must always be valid.
+/// Whether clients must present a certificate. A certificate that is presented must always be valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ClientAuth {
@@ -35,7 +35,7 @@ pub struct Acceptor {
 }
 
 impl Acceptor {
-    /// Loads the files.
+    /// Loads the certificate files and creates an acceptor.
     pub fn new(files: Files, client_auth: ClientAuth) -> Result<Self, FileError> {
         let current = Reloading::load(files, Role::Server, &|_, material| configure(material, client_auth))?;
         Ok(Self { current: Arc::new(current), client_auth })
@@ -88,7 +88,8 @@ fn configure(material: &Material, client_auth: ClientAuth) -> Result<Arc<ServerC
         .map_err(FileError::of_setup)?
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&identity.certified))));
-    // Tickets cost no memory per device. New files get new ticket keys, so no session outlives the CA that admitted it.
+    // Session tickets need no memory per device. A reload creates new ticket keys, so a session cannot be
+    // resumed after its CA is removed.
     config.ticketer = ring::Ticketer::new().map_err(FileError::of_setup)?;
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 1;

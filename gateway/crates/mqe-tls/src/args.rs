@@ -27,12 +27,12 @@ pub struct TlsArgs {
 }
 
 impl TlsArgs {
-    /// Returns whether any option was given.
+    /// Returns `true` if any TLS option was given.
     pub fn is_given(&self) -> bool {
         self.tls || self.files() != Files::default()
     }
 
-    /// Returns the files that were named.
+    /// Returns the files that the options name.
     pub fn files(&self) -> Files {
         let Self { ca, cert, key, key_password_file, .. } = self.clone();
         Files { cert, key, password: key_password_file, ca, ..Files::default() }

@@ -1,7 +1,8 @@
-//! The certificates of a CA file, and the verification of a chain against them.
+//! The certificates of a CA file, and chain verification against them.
 //!
-//! webpki finds the paths from a certificate to an entry of the file, and verifies their signatures. It knows only the name and
-//! key of such an entry, so the entry is checked here like any other issuer, and so are its own issuers in the file.
+//! webpki finds the paths from a certificate to an entry of the file and verifies their signatures. It treats
+//! that entry as a trust anchor with only a name and a key. This module therefore checks the entry like any
+//! other issuer, together with its own issuers in the file.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -25,11 +26,11 @@ pub(crate) struct Authorities {
 #[derive(Debug)]
 pub(crate) struct Entry {
     pub(crate) certificate: Parsed,
-    /// The indexes of the entries that signed this one.
+    /// The indexes of the entries that signed this certificate.
     issuers: Vec<usize>,
 }
 
-/// The circumstances of one verification.
+/// The parameters of one verification.
 #[derive(Clone, Copy)]
 pub(crate) struct Check<'a> {
     pub(crate) lists: &'a Lists,
@@ -37,13 +38,13 @@ pub(crate) struct Check<'a> {
     pub(crate) now: UnixTime,
 }
 
-/// A verification that has reached the CA file.
+/// The state for checking a certification path from the end-entity certificate up through the CA file.
 struct Ascent<'a> {
     authorities: &'a Authorities,
     check: Check<'a>,
-    /// The intermediates that the other end sent.
+    /// The intermediate certificates that the peer sent.
     sent: &'a [Parsed],
-    /// Returns whether the path obeys these encoded name constraints.
+    /// Returns `true` if the path satisfies the given encoded name constraints.
     obeys: &'a dyn Fn(&[u8]) -> bool,
 }
 
@@ -77,7 +78,8 @@ impl Authorities {
         self.by_subject.get(subject).into_iter().flatten().map(|index| &self.entries[*index])
     }
 
-    /// Verifies the certificate of one end, except for its host name. It must be in the file, or chain to a CA there.
+    /// Verifies an end-entity certificate, except for its host name. It must be in the CA file or chain to a
+    /// CA in it.
     pub(crate) fn verify(
         &self,
         own: &CertificateDer<'_>,
@@ -91,7 +93,8 @@ impl Authorities {
         if let Some(pinned) = self.named(&own.subject).find(|entry| entry.certificate.der == own.der) {
             return ascent.above(pinned, &[&own]);
         }
-        // webpki compares names byte by byte, so each anchor is named as the certificate below it spells its issuer.
+        // webpki compares names byte by byte, so give each anchor the exact issuer encoding of the
+        // certificate that it issued.
         let mut spellings: Vec<_> = sent.iter().chain([&own]).collect();
         spellings.sort_by_key(|below| &below.encoded_issuer);
         spellings.dedup_by_key(|below| &below.encoded_issuer);
@@ -114,7 +117,7 @@ impl Authorities {
             };
             Ascent { obeys: &obeys, ..ascent }.along(&own, &used, entry).map_err(|rejection| {
                 rejected.borrow_mut().get_or_insert(rejection);
-                // Lets webpki try the next path.
+                // Let webpki try the next path.
                 webpki::Error::UnknownIssuer
             })
         };
@@ -123,7 +126,8 @@ impl Authorities {
             .map_err(|error| rejected.take().unwrap_or_else(|| self.explain(error, &own, &sent, check.role)))
     }
 
-    /// Checks that an entry can admit a connection: as a CA, or else as the other end's own certificate.
+    /// Checks that an entry can be used to accept a connection, either as a CA or as a pinned peer
+    /// certificate.
     pub(crate) fn check_entry(&self, entry: &Entry, check: Check<'_>) -> Result<(), Rejection> {
         let (certificate, now) = (&entry.certificate, check.seconds());
         if !entry.is_ca() {
@@ -134,12 +138,13 @@ impl Authorities {
         } else {
             return Err(Flaw::Key.into());
         }
-        // For a CA, the first element stands in for a certificate that it issued, so that the CA counts for path lengths.
+        // For a CA, the first element is a placeholder for a certificate that it issued, so that the CA
+        // counts towards path length limits.
         let path = vec![certificate; 1 + usize::from(entry.is_ca())];
         Ascent { authorities: self, check, sent: &[], obeys: &|_| true }.above(entry, &path)
     }
 
-    /// Translates the error of a chain for which webpki found no path.
+    /// Converts webpki's error for a chain without a valid path to a `Rejection`.
     fn explain(&self, error: webpki::Error, own: &Parsed, sent: &[Parsed], role: Role) -> Rejection {
         use webpki::Error as E;
         let seconds = |time: UnixTime| time.as_secs().cast_signed();
@@ -186,7 +191,7 @@ impl Check<'_> {
 }
 
 impl<'a> Ascent<'a> {
-    /// Checks a path whose signatures are valid.
+    /// Checks each issuer of a path whose signatures webpki has verified.
     fn along(&self, own: &'a Parsed, used: &[CertificateDer<'_>], entry: &'a Entry) -> Result<(), Rejection> {
         let mut path = vec![own];
         for der in used {
@@ -197,7 +202,7 @@ impl<'a> Ascent<'a> {
         self.through(entry, &path)
     }
 
-    /// Checks an entry as the issuer of the path, and then the entries above it.
+    /// Checks an entry as the next issuer of `path`, and then checks the entry's own issuers.
     fn through(&self, entry: &'a Entry, path: &[&'a Parsed]) -> Result<(), Rejection> {
         let issuer = &entry.certificate;
         self.link(path, issuer, entry.issuers.is_empty())?;
@@ -207,7 +212,8 @@ impl<'a> Ascent<'a> {
         self.above(entry, &[path, &[issuer]].concat())
     }
 
-    /// Checks the issuers of an entry that is the last of the path. One acceptable line of issuers is enough.
+    /// Checks the issuers of `entry`, which is the last certificate in `path`. One valid chain of issuers is
+    /// sufficient.
     fn above(&self, entry: &Entry, path: &[&'a Parsed]) -> Result<(), Rejection> {
         let is_new =
             |other: &Parsed| !path.iter().any(|one| one.subject == other.subject && one.key == other.key);
@@ -218,7 +224,8 @@ impl<'a> Ascent<'a> {
             rejected.get_or_insert(rejection);
         }
         rejected.map_or(Ok(()), Err)?;
-        // The issuers of an entry need not be in the file. They can still revoke it, and be revoked if they are sent.
+        // An entry's issuers may be missing from the CA file. Their CRLs can still revoke the entry, and any
+        // that the peer sent are checked for revocation too.
         let (top, lists) = (&entry.certificate, self.check.lists);
         let is_revoked = match top.is_self_signed() {
             true => lists.revokes(top, Some(&top.key)),

@@ -4,12 +4,12 @@ use x509_parser::prelude::{ASN1Time, FromDer, GeneralName, X509Certificate};
 
 use crate::name;
 
-/// What a certificate says about its owner.
+/// The identity and expiry time from a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Certificate {
-    /// The subject's distinguished name, most specific attribute first, as in `CN=app,O=Example`. Separators, quotes and
-    /// asterisks in values are escaped with a backslash.
+    /// The subject's distinguished name, most specific attribute first, as in `CN=app,O=Example`. Separators,
+    /// quotes and asterisks in values are escaped with a backslash.
     pub subject: String,
     /// The issuer's distinguished name, in the same form.
     pub issuer: String,
@@ -19,7 +19,7 @@ pub struct Certificate {
     pub common_names: Vec<String>,
     /// The subject alternative names that are DNS names or URIs.
     pub alternative_names: Vec<String>,
-    /// The end of its validity, in seconds since the Unix epoch.
+    /// The expiry time, in seconds since the Unix epoch.
     pub not_after: i64,
 }
 
@@ -50,7 +50,7 @@ impl Certificate {
         format!("SERIALNUMBER={},{}", self.serial, self.subject).trim_end_matches(',').to_owned()
     }
 
-    /// Returns the end of its validity as text.
+    /// Returns the expiry date as text.
     pub fn expiry_date(&self) -> String {
         date(self.not_after)
     }

@@ -1,4 +1,4 @@
-//! The client's end of a handshake.
+//! The client side of the TLS handshake.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,18 +19,19 @@ use crate::reloading::{Expiry, Loaded, Reload, Reloading};
 use crate::stream::Stream;
 use crate::verifier::{HostName, ServerVerifier};
 
-/// rustls keeps eight tickets per server, so this is room for a few gateways.
+/// The size of the session cache. rustls keeps eight tickets per server, so this is enough for a few
+/// gateways.
 const SESSIONS_MAX: usize = 32;
 
 /// Opens TLS connections. Clones share their certificates and resumable sessions.
 ///
-/// The files are read again before each connection. While they are invalid, the last valid ones are used.
+/// The files are reloaded before each connection. While they are invalid, the last valid ones are used.
 #[derive(Debug, Clone)]
 pub struct Connector {
     current: Arc<Reloading<Client>>,
 }
 
-/// A server that needs more than a host name.
+/// The connection options for a server, for cases where a host name is not enough.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Server {
@@ -40,12 +41,12 @@ pub struct Server {
     pub sni: Option<String>,
     /// The IANA numbers of the cipher suites to offer. If empty, all are offered.
     pub suites: Vec<u16>,
-    /// Skips the check that the certificate names the host. The caller must check [`Stream::peer`] instead.
+    /// Whether to skip host name verification. The caller must then check [`Stream::peer`].
     pub is_name_checked_by_caller: bool,
 }
 
 impl Server {
-    /// Returns a server whose certificate must name `host`.
+    /// Creates the options for a server whose certificate must be valid for `host`.
     pub fn new(host: impl Into<String>) -> Self {
         Self { host: host.into(), ..Self::default() }
     }
@@ -54,19 +55,20 @@ impl Server {
 struct Client {
     verifier: ServerVerifier,
     identity: Option<Arc<CertifiedKey>>,
-    /// rustls resumes only sessions that were made with the same verifier, so the common case shares one.
+    /// The shared configuration for default connections. rustls resumes a session only with the verifier that
+    /// created it.
     resuming: Arc<ClientConfig>,
 }
 
 impl Connector {
-    /// Loads the files.
+    /// Loads the certificate files and creates a connector.
     pub fn new(files: Files) -> Result<Self, FileError> {
         let current = Reloading::load(files, Role::Client, &Client::new)?;
         Ok(Self { current: Arc::new(current) })
     }
 
-    /// Runs the handshake with a server whose certificate must name `host`, for at most `timeout`. It resumes an earlier
-    /// session if it can.
+    /// Runs the handshake, for at most `timeout`, with a server whose certificate must be valid for `host`.
+    /// Resumes an earlier session if possible.
     pub async fn connect(
         &self,
         socket: TcpStream,
@@ -78,7 +80,8 @@ impl Connector {
             .await
     }
 
-    /// Like [`Connector::connect`], with a choice of SNI, cipher suites and name check. It never resumes a session.
+    /// Like [`Connector::connect`], with a choice of SNI, cipher suites and name check. It never resumes a
+    /// session.
     pub async fn connect_to(
         &self,
         socket: TcpStream,
@@ -106,7 +109,8 @@ impl Connector {
     }
 
     fn loaded(&self) -> Arc<Loaded<Client>> {
-        // The files may be in the middle of a replacement. An owner that wants the error calls `reload` itself.
+        // Ignore errors, because the files may be partly replaced. A caller that needs the error calls
+        // `reload` itself.
         let _ = self.reload();
         self.current.loaded()
     }

@@ -14,21 +14,21 @@ const JAVA_MAGIC: [[u8; 4]; 2] = [[0xFE, 0xED, 0xFE, 0xED], [0xCE; 4]];
 const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
 
-/// The bytes of a file.
+/// The path and bytes of a file.
 #[derive(Hash)]
 pub(crate) struct Content {
     pub(crate) path: PathBuf,
     bytes: Vec<u8>,
 }
 
-/// The encoded objects of a file.
+/// The DER-encoded objects found in a file.
 #[derive(Default)]
 pub(crate) struct Objects {
     pub(crate) certificates: Vec<Vec<u8>>,
     pub(crate) keys: Vec<Vec<u8>>,
     pub(crate) has_encrypted_key: bool,
     pub(crate) lists: Vec<Vec<u8>>,
-    /// The parts that were not read.
+    /// Findings about the parts of the file that were skipped.
     pub(crate) findings: Vec<Finding>,
 }
 
@@ -78,14 +78,14 @@ impl Content {
                 _ if is_encrypted => objects.has_encrypted_key = true,
                 "EC PARAMETERS" => {}
                 _ if label.ends_with("PRIVATE KEY") => objects.keys.push(der),
-                // It may carry restrictions that would be lost.
+                // A trusted certificate may carry usage restrictions, which would be lost.
                 "TRUSTED CERTIFICATE" => {
                     report(
                         Severity::Fault,
                         unread("convert it to a plain certificate with `openssl x509 -clrtrust`"),
                     );
                 }
-                // The content decides, because Windows labels a PKCS#7 bundle as a certificate.
+                // Detect the type from the content, because Windows labels a PKCS#7 bundle as a certificate.
                 "CERTIFICATE" | "X509 CERTIFICATE" | "PKCS7" | "CMS" | "X509 CRL" | "CRL" => {
                     if !objects.add_all(&der).is_empty() || der.is_empty() {
                         report(Severity::Fault, unread("it is damaged, so copy it again from its source"));
@@ -116,7 +116,7 @@ impl Content {
         Ok(())
     }
 
-    /// An archive starts like a PKCS#8 key, except that its version is 3.
+    /// Returns `true` if the file looks like PKCS#12, which starts like a PKCS#8 key but has version 3.
     fn is_pkcs12(&self) -> bool {
         self.bytes.windows(3).take(6).any(|window| window == [0x02, 0x01, 0x03])
     }
@@ -149,7 +149,7 @@ impl Content {
 }
 
 impl Objects {
-    /// Adds consecutive DER values, and returns the bytes from the first that is not recognised.
+    /// Adds consecutive DER values, and returns the remaining bytes from the first unrecognised value.
     fn add_all<'a>(&mut self, mut bytes: &'a [u8]) -> &'a [u8] {
         while let Some((value, rest)) = Element::split(bytes)
             && self.add(value)

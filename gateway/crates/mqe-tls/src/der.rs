@@ -10,13 +10,13 @@ pub(crate) const SEQUENCE: u8 = 0x30;
 /// The constructed, context-specific tags `[0]` and `[1]`.
 pub(crate) const CONTEXT: [u8; 2] = [0xA0, 0xA1];
 
-/// One encoded value.
+/// A BER-encoded ASN.1 value.
 #[derive(Clone, Copy)]
 pub(crate) struct Element<'a> {
-    /// The first byte.
+    /// The identifier byte.
     pub(crate) tag: u8,
     pub(crate) content: &'a [u8],
-    /// The header and the content.
+    /// The complete encoding, including the header.
     pub(crate) raw: &'a [u8],
 }
 
@@ -28,7 +28,7 @@ impl<'a> Element<'a> {
         Some((Self { tag: *raw.first()?, content: value.data, raw }, rest))
     }
 
-    /// Returns the values inside, up to the first invalid one.
+    /// Returns the nested values, up to the first invalid one.
     pub(crate) fn children(self) -> Vec<Self> {
         let (mut children, mut rest) = (Vec::new(), self.content);
         while let Some((child, after)) = Self::split(rest) {
@@ -39,7 +39,7 @@ impl<'a> Element<'a> {
     }
 }
 
-/// Returns the fields of the sequence at the start of `bytes`, or none if there is no sequence.
+/// Returns the fields of the sequence at the start of `bytes`. The result is empty if there is no sequence.
 pub(crate) fn fields(bytes: &[u8]) -> Vec<Element<'_>> {
     let sequence = Element::split(bytes).filter(|(first, _)| first.tag == SEQUENCE);
     sequence.map(|(sequence, _)| sequence.children()).unwrap_or_default()

@@ -16,12 +16,12 @@ pub enum FileError {
     /// A file is missing, unreadable or invalid.
     #[error("{}: {problem}", path.display())]
     Invalid {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the problem.
         problem: String,
     },
-    /// A file that is needed was not specified.
+    /// A required file was not specified.
     #[error("{0}")]
     Incomplete(&'static str),
 }
@@ -41,7 +41,8 @@ impl FileError {
         Self::invalid(path, format!("cannot read the file: {error}{remedy}"))
     }
 
-    /// Building a configuration from parsed files fails only without random numbers.
+    /// Converts an error from building a rustls configuration. With parsed files, this fails only if the
+    /// system has no random numbers.
     pub(crate) fn of_setup(_: Error) -> Self {
         Self::Incomplete("cannot set up TLS; check that the system provides random numbers")
     }
@@ -51,26 +52,26 @@ impl FileError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsError {
-    /// The handshake stalled.
+    /// The handshake timed out.
     #[error(
         "the TLS handshake did not finish within {0:?}; check the network, and that the other end uses TLS on this port"
     )]
     TimedOut(Duration),
-    /// The other end closed the connection without an alert.
+    /// The peer closed the connection without an alert.
     #[error(
         "the other end closed the connection during the TLS handshake; check that it uses TLS on this port"
     )]
     Closed,
-    /// The other end speaks another protocol.
+    /// The peer sent data that is not TLS.
     #[error("the other end sent data that is not TLS; enable TLS at both ends or at neither")]
     NotTls,
-    /// This end rejected the other end's certificate.
+    /// The peer's certificate was rejected.
     #[error("the other end's certificate {0}")]
     Certificate(String),
-    /// The other end sent an alert.
+    /// The peer sent an alert.
     #[error("the other end refused the TLS connection: {0}")]
     Refused(String),
-    /// The two ends have no protocol version or cipher suite in common.
+    /// The two sides have no protocol version or cipher suite in common.
     #[error("no TLS parameters in common: {0}")]
     Incompatible(String),
     /// Any other protocol or socket error.
@@ -79,8 +80,8 @@ pub enum TlsError {
 }
 
 impl TlsError {
-    /// Returns the TLS error inside an error of a [`Stream`](crate::Stream). In TLS 1.3, a client learns that its certificate
-    /// was refused only when it first reads.
+    /// Returns the TLS error wrapped in an I/O error from a [`Stream`](crate::Stream). In TLS 1.3, a client
+    /// learns that its certificate was refused only on its first read.
     pub fn inside(error: &io::Error) -> Option<&Self> {
         error.get_ref()?.downcast_ref()
     }
@@ -187,14 +188,14 @@ fn certificate_problem(error: CertificateError) -> String {
         CertificateError::Revoked => Flaw::Revoked.to_string(),
         CertificateError::UnknownIssuer => Flaw::Untrusted.to_string(),
         CertificateError::Other(other) if other.0.is::<Rejection>() => other.0.to_string(),
-        // The chain has been verified by then, so these concern the signature of the handshake.
+        // The chain has already been verified at this point, so these errors concern the handshake signature.
         CertificateError::BadSignature
         | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
             "does not match the key that it used; install both files of the same pair there".to_owned()
         }
         CertificateError::NotValidForNameContext { expected, mut presented } => {
             presented.truncate(8);
-            // rustls gives them in debug format, such as `DnsName("host")`.
+            // rustls reports the names in debug format, such as `DnsName("host")`.
             let bare =
                 presented.iter().map(|name| name.split(['(', ')']).nth(1).unwrap_or(name).trim_matches('"'));
             let names =

@@ -1,4 +1,4 @@
-//! The files of one end of a connection, and what they contain.
+//! The certificate files of a TLS endpoint, and their parsed contents.
 
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
@@ -18,28 +18,28 @@ static SYSTEM_AUTHORITIES: LazyLock<Arc<Authorities>> = LazyLock::new(|| {
     Arc::new(Authorities::new(certificates.iter().filter_map(|der| Parsed::new(der))))
 });
 
-/// The files of one end of a connection.
+/// The certificate files of a TLS endpoint.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Files {
-    /// This end's certificate followed by its intermediates: PEM, DER, PKCS#7 or PKCS#12.
+    /// The local certificate followed by its intermediates, as PEM, DER, PKCS#7 or PKCS#12.
     pub cert: Option<PathBuf>,
-    /// This end's private key. If `None`, it is read from `cert`.
+    /// The local private key. If `None`, it is read from `cert`.
     pub key: Option<PathBuf>,
     /// A file whose first line is the password of the PKCS#12 files. If `None`, the password is empty.
     pub password: Option<PathBuf>,
-    /// The CAs that sign the other end's certificates. If `None`, a client trusts the system's CAs, and a server does not ask
-    /// for a certificate.
+    /// The CAs that sign peer certificates. If `None`, a client trusts the system's CAs, and a server does
+    /// not request a certificate.
     pub ca: Option<PathBuf>,
     /// Certificate revocation lists: PEM or DER.
     pub crl: Option<PathBuf>,
-    /// A client leaves out its certificate if that is not for clients.
+    /// Whether a client omits its certificate if it is not valid for client authentication.
     #[doc(hidden)]
     pub is_cert_optional: bool,
 }
 
 impl Files {
-    /// Sets this end's certificate and key.
+    /// Sets the local certificate and key.
     pub fn with_identity(self, cert: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         Self { cert: Some(cert.into()), key: Some(key.into()), ..self }
     }
@@ -78,20 +78,20 @@ pub(crate) struct Contents {
     crl: Option<Content>,
 }
 
-/// The parsed contents.
+/// The parsed certificates, key and revocation lists.
 #[derive(Clone, Default)]
 pub(crate) struct Material {
     pub(crate) identity: Option<Arc<Identity>>,
-    /// `None` for a server without a CA file.
+    /// The trusted CAs, or `None` for a server without a CA file.
     pub(crate) authorities: Option<Arc<Authorities>>,
     pub(crate) lists: Arc<Lists>,
-    /// The parts of the files that are not used.
+    /// Findings about the parts of the files that are not used.
     pub(crate) unread: Vec<Finding>,
     lists_digest: u64,
 }
 
 impl Contents {
-    /// Parses the files of the end that has this role.
+    /// Parses the files for an endpoint with the given role.
     pub(crate) fn parse(&self, role: Role) -> Result<Material, FileError> {
         let mut material = Material::default();
         let mut objects = |file: &Content| {
@@ -127,7 +127,7 @@ impl Contents {
         Ok(material)
     }
 
-    /// Reports the objects of a file that none of its uses reads.
+    /// Reports objects that are ignored because they are in the wrong file, such as a CRL in the CA file.
     fn misplaced(&self, file: &Content, objects: &Objects) -> Vec<Finding> {
         let is = |other: &Option<Content>| other.as_ref().is_some_and(|other| other.path == file.path);
         let is_key_file = is(if self.key.is_some() { &self.key } else { &self.cert });
@@ -162,7 +162,8 @@ impl Material {
         self.authorities.iter().flat_map(|all| all.entries()).map(|entry| &entry.certificate)
     }
 
-    /// Returns a copy with the current revocation lists, if they have changed.
+    /// Rereads the CRL file. Returns a copy with the new revocation lists, or `None` if the file is
+    /// unchanged.
     pub(crate) fn with_changed_lists(&self, files: &Files) -> Result<Option<Self>, FileError> {
         let crl = files.crl.as_deref().map(Content::read).transpose()?;
         let Some(crl) = crl.filter(|crl| digest(crl) != self.lists_digest) else { return Ok(None) };

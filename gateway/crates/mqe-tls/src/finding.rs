@@ -1,9 +1,9 @@
-//! Something to report about certificate files that could be loaded.
+//! Diagnostics about certificate files that loaded successfully.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-/// How much a [`Finding`] matters.
+/// The severity of a [`Finding`].
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -16,16 +16,16 @@ pub enum Severity {
     Note,
 }
 
-/// A defect or peculiarity of a file.
+/// A problem or unusual property of a certificate file.
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct Finding {
-    /// How much it matters.
+    /// The severity of the finding.
     pub severity: Severity,
-    /// The file.
+    /// The file that the finding is about.
     pub file: PathBuf,
-    /// What was found, and the remedy.
+    /// A description of the problem and its remedy.
     pub text: String,
 }
 

@@ -12,15 +12,15 @@ use crate::error::FileError;
 use crate::parsed::Parsed;
 use crate::signature::{SUPPORTED_KEYS, is_supported_key};
 
-/// Leaves room for framing in a handshake message of 64 KiB.
+/// The maximum size of a certificate chain. It leaves space for framing in a 64 KiB handshake message.
 const CHAIN_BYTES_MAX: usize = 60 << 10;
 
-/// This end's certificate and key.
+/// The local certificate and key.
 #[derive(Debug)]
 pub(crate) struct Identity {
     pub(crate) certified: Arc<CertifiedKey>,
     pub(crate) own: Parsed,
-    /// The other certificates of the file.
+    /// The other certificates in the file.
     pub(crate) issuers: Vec<Parsed>,
 }
 
@@ -30,7 +30,8 @@ impl Identity {
         (key_file, key): (&Content, &[u8]),
     ) -> Result<Self, FileError> {
         let loaded = load(key);
-        // PKCS#12 and PKCS#7 files keep their certificates in any order, and the key's own must be sent first.
+        // PKCS#12 and PKCS#7 files store certificates in any order, but the one that matches the key must be
+        // sent first.
         let pair = chain.iter().enumerate().find_map(|(index, certificate)| {
             let signer = loaded.clone().or_else(|| load_elliptic(key, &certificate.key))?;
             let is_own = signer.public_key().is_some_and(|public| *public == *certificate.key);
@@ -47,7 +48,7 @@ impl Identity {
         };
         let own = chain.remove(index);
         let sent: Vec<_> = [&own].into_iter().chain(&chain).map(|one| one.der.clone()).collect();
-        // The other end would close the connection without an alert.
+        // The peer would close the connection without an alert if the chain were larger.
         if sent.iter().map(|der| der.len()).sum::<usize>() > CHAIN_BYTES_MAX {
             let problem = "the chain is larger than 60 KiB; keep only the certificate and its intermediates";
             return Err(cert_file.invalid(problem));
@@ -55,25 +56,29 @@ impl Identity {
         Ok(Self { certified: Arc::new(CertifiedKey::new(sent, signer)), own, issuers: chain })
     }
 
-    /// Returns this end's certificate and its issuers, without others that the file has, such as a previous certificate.
+    /// Iterates over the local certificate and its issuers. Unrelated certificates in the file, such as a
+    /// previous one, are skipped.
     pub(crate) fn path(&self) -> impl Iterator<Item = &Parsed> {
         let issuer = |below: &&Parsed| {
             let issuers =
                 self.issuers.iter().filter(|one| !below.is_self_signed() && below.is_issued_by(one));
             issuers.max_by_key(|one| one.not_after)
         };
-        // Two CAs may have signed each other.
+        // Limit the length, because two CAs may have signed each other.
         std::iter::successors(Some(&self.own), issuer).take(1 + self.issuers.len())
     }
 }
 
-/// Loads a PKCS#1, PKCS#8 or SEC1 key, whatever its PEM label said.
+/// Loads a PKCS#1, PKCS#8 or SEC1 key, regardless of its PEM label.
 fn load(key: &[u8]) -> Option<Arc<dyn SigningKey>> {
     any_supported_type(&PrivateKeyDer::try_from(key).ok()?).ok()
 }
 
-/// Loads an elliptic-curve key in a form that ring refuses: without its public key as Java writes it, with a compressed one,
-/// with explicit curve parameters, or with a number of another length. ring checks that it belongs to the certificate's key.
+/// Loads an elliptic-curve key in an encoding that ring rejects, by re-encoding it with the certificate's
+/// public key. ring checks that the two match.
+///
+/// This covers keys with no public key (as Java writes them), a compressed public key, explicit curve
+/// parameters, or a scalar of non-standard length.
 fn load_elliptic(key: &[u8], certificate_key: &[u8]) -> Option<Arc<dyn SigningKey>> {
     let scalar = der::without_leading_zeros(elliptic_scalar(key)?);
     let point = *der::fields(certificate_key).get(1)?;
@@ -87,7 +92,7 @@ fn load_elliptic(key: &[u8], certificate_key: &[u8]) -> Option<Arc<dyn SigningKe
     load(&der::encode(der::SEQUENCE, &fields.concat()))
 }
 
-/// Returns the private number of a SEC1 key, which may be wrapped in PKCS#8.
+/// Returns the private scalar of a SEC1 key, which may be wrapped in PKCS#8.
 fn elliptic_scalar(key: &[u8]) -> Option<&[u8]> {
     let sec1 = match der::fields(key)[..] {
         [_, algorithm, inner, ..] if algorithm.tag == der::SEQUENCE => inner.content,

@@ -1,4 +1,4 @@
-//! Puts loaded files through the checks of a handshake, and decides whether they may replace the ones in use.
+//! Runs the handshake checks on loaded files, and decides whether they may replace the files in use.
 
 use std::path::Path;
 
@@ -15,18 +15,18 @@ use crate::rejection::{Flaw, Rejection, Role};
 use crate::revocation::Lists;
 use crate::signature;
 
-/// How long before a certificate expires the operator is told.
+/// The number of days before a certificate expires at which warnings start.
 #[doc(hidden)]
 pub const EXPIRY_WARNING_DAYS: i64 = 30;
-/// The entries of a CA file that are reported; the rest are counted.
+/// The maximum number of findings listed for a CA file. Further ones are only counted.
 const ENTRIES_MAX: usize = 10;
-/// A file with more CAs is taken for a bundle of public ones.
+/// The maximum number of CAs in a private CA file. A larger file is treated as a bundle of public CAs.
 const PRIVATE_CAS_MAX: usize = 50;
 
-/// An inspection of one end's files at one time.
+/// An inspection of an endpoint's files at one point in time.
 pub(crate) struct Inspection<'a> {
     pub(crate) files: &'a Files,
-    /// The role of this end.
+    /// The role of the local endpoint.
     pub(crate) role: Role,
     pub(crate) now: UnixTime,
 }
@@ -46,11 +46,11 @@ impl Inspection<'_> {
         findings
     }
 
-    /// Refuses files that would break handshakes. A fault that the files in use have too does not count, so that an expired
-    /// certificate cannot hold up a new revocation list.
+    /// Rejects new files that would break handshakes. Faults that the current files also have are ignored, so
+    /// that an expired certificate cannot block a new revocation list.
     pub(crate) fn check_replacement(&self, current: &Material, new: &Material) -> Result<(), FileError> {
         let mut known = self.findings(current);
-        // A list takes effect even if it revokes this end's own certificate.
+        // A revocation list takes effect even if it revokes the local certificate.
         if let (Some(path), Some(identity)) = (&self.files.cert, &current.identity) {
             known.extend(self.of_identity(path, identity, &new.lists));
         }
@@ -71,12 +71,13 @@ impl Inspection<'_> {
         }
     }
 
-    /// Returns whether this end presents its certificate.
+    /// Returns `true` if the endpoint presents its certificate in handshakes.
     pub(crate) fn presents(&self, identity: &Identity) -> bool {
         !self.files.is_cert_optional || identity.own.check_usage(self.role).is_ok()
     }
 
-    /// Describes a server's new certificate if no client that checks the host name would accept it.
+    /// Returns an error message if no client that verifies the host name would accept the server's new
+    /// certificate.
     fn lost_names(&self, current: &Parsed, new: &Parsed) -> Option<String> {
         if self.role != Role::Server || !current.has_alternative_names {
             return None;
@@ -106,7 +107,8 @@ impl Inspection<'_> {
                         outgoing_cert_file in [tls]";
             return Some((Severity::Note, what.to_owned()));
         }
-        // The other end's CAs are unknown. The file's own issuers stand in for them, or else the certificate itself.
+        // The peer's trusted CAs are unknown, so verify against the issuers in the file, or else against the
+        // certificate itself.
         let has_issuer = !own.is_self_signed() && issuers.iter().any(|issuer| own.is_issued_by(issuer));
         let trusted = Authorities::new(if has_issuer { issuers.clone() } else { vec![own.clone()] });
         let verified = trusted.verify(&own.der, &[], Check { lists, role: self.role, now: self.now });
@@ -130,7 +132,7 @@ impl Inspection<'_> {
         if has_issuer || own.is_self_signed() || issuers.is_empty() {
             return None;
         }
-        // A key store may also hold the CAs that its owner trusts.
+        // A key store may also hold unrelated root CAs that are trusted locally.
         let is_mixed_up =
             issuers.iter().any(|issuer| issuer.subject == own.issuer || !issuer.is_self_signed());
         let what =
@@ -142,7 +144,7 @@ impl Inspection<'_> {
         let entries = authorities.entries();
         let is_useless = !entries.iter().any(|entry| self.check_entry(authorities, entry).is_ok());
         let last_expiry = entries.iter().map(|entry| entry.certificate.not_after).max();
-        // A bundle of public CAs always has some that have expired.
+        // A bundle of public CAs always contains expired ones, so they get only a note.
         let is_public_bundle = entries.iter().filter(|entry| entry.is_ca()).count() > PRIVATE_CAS_MAX;
         let expiry = if is_public_bundle { Severity::Note } else { Severity::Warning };
         let mut findings = Vec::new();
@@ -158,7 +160,7 @@ impl Inspection<'_> {
                     format!("expired on {}, and admits nobody; renew or remove it", date(*not_after)),
                 ),
                 Err(rejection) => (Severity::Note, format!("is not used, because it {rejection}")),
-                // The last one is reported as the file's expiry.
+                // The latest expiry is already reported as the expiry of the whole file.
                 Ok(()) if is_due && Some(*not_after) != last_expiry => {
                     (expiry, format!("expires on {}; renew or remove it", date(*not_after)))
                 }
@@ -184,7 +186,8 @@ impl Inspection<'_> {
         findings
     }
 
-    /// Removing a CA is deliberate. Replacing it with an unusable certificate is not.
+    /// Rejects a CA file in which a working entry was replaced by an unusable certificate. Removing a CA is
+    /// allowed, because that is deliberate.
     fn check_new_authorities(
         &self,
         path: &Path,
@@ -230,7 +233,8 @@ impl Inspection<'_> {
     }
 }
 
-/// Describes a new certificate that comes without its issuer, although the current one needed an intermediate.
+/// Returns an error message if the new certificate lacks its issuer although the current one needs an
+/// intermediate.
 fn lost_issuer(current: &Identity, new: &Identity, material: &Material) -> Option<String> {
     let intermediate = current.path().nth(1).filter(|issuer| !issuer.is_self_signed())?;
     let mut roots = current.issuers.iter().chain(material.trusted()).filter(|one| one.is_self_signed());

@@ -1,4 +1,5 @@
-//! A small certificate authority for trials and tests. Keys are ECDSA P-256, and the CA's own key is never written.
+//! A small certificate authority for trials and tests. Keys are ECDSA P-256, and the CA's own key is never
+//! written.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -16,10 +17,10 @@ use crate::rejection::Role;
 
 /// The organization in every subject.
 pub const ORGANIZATION: &str = "mqe-gateway trial";
-/// The validity of trial certificates.
+/// The validity period of trial certificates, in days.
 pub const DAYS: i64 = 365;
 
-/// A CA whose certificate is `ca.pem` in a directory, and which issues certificates into that directory.
+/// A CA that keeps its certificate in `ca.pem` in a directory, and issues certificates into that directory.
 #[derive(Debug)]
 pub struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
@@ -45,7 +46,7 @@ impl Authority {
         self.directory.join("ca.pem")
     }
 
-    /// Writes `server.pem` and `server.key` for localhost and these further hosts.
+    /// Writes `server.pem` and `server.key`, valid for localhost and `hosts`.
     pub fn server(&self, hosts: &[String]) -> io::Result<Files> {
         let local = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
         self.issue("server", "localhost", [&local, hosts].concat(), DAYS)
@@ -56,8 +57,8 @@ impl Authority {
         self.issue(name, name, Vec::new(), DAYS)
     }
 
-    /// Writes `STEM.pem` and `STEM.key`, and returns them with the CA file. A certificate with `hosts` is valid for servers
-    /// as well as clients. With negative `days` it has already expired.
+    /// Writes `STEM.pem` and `STEM.key`, and returns them with the CA file. A certificate with `hosts` is
+    /// valid for servers as well as clients. With negative `days` it has already expired.
     pub fn issue(&self, stem: &str, common_name: &str, hosts: Vec<String>, days: i64) -> io::Result<Files> {
         let mut params = subject(common_name, hosts, days)?;
         params.use_authority_key_identifier_extension = true;
@@ -114,7 +115,7 @@ fn subject(common_name: &str, hosts: Vec<String>, days: i64) -> io::Result<Certi
     params.distinguished_name.push(DnType::CommonName, common_name);
     let now = OffsetDateTime::now_utc();
     params.not_after = now + Duration::days(days);
-    // A day early, for devices whose clocks are behind.
+    // Start a day early, to allow for devices with slow clocks.
     params.not_before = now.min(params.not_after) - Duration::days(1);
     Ok(params)
 }

@@ -1,7 +1,8 @@
 //! TLS 1.2 and 1.3 for the gateway, its tools and its devices. This is the only crate that configures rustls.
 //!
-//! An [`Acceptor`] or a [`Connector`] is loaded from [`Files`], and turns a TCP socket into a [`Stream`]. Reloading the files
-//! affects new connections only, with one exception: a connection whose certificate is now revoked is closed.
+//! An [`Acceptor`] or a [`Connector`] is loaded from [`Files`], and turns a TCP socket into a [`Stream`].
+//! Reloading the files affects new connections only, with one exception: a connection whose certificate is
+//! now revoked is closed.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {

@@ -25,7 +25,8 @@ const ATTRIBUTES: &[(&str, &str)] = &[
     ("1.2.840.113549.1.9.8", "UNSTRUCTUREDADDRESS"),
 ];
 
-/// A name in the form in which X.509 compares it: string types, letter case and extra blanks do not count.
+/// A distinguished name, normalized for X.509 comparison. String types, letter case and extra whitespace are
+/// ignored.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Name(Vec<Vec<String>>);
 
@@ -70,13 +71,13 @@ pub(crate) fn text(attribute: &AttributeTypeAndValue<'_>) -> String {
             units(4).map(|unit| char::from_u32(unit).unwrap_or(char::REPLACEMENT_CHARACTER)).collect()
         }
         (Tag::Utf8String, Err(_)) => String::from_utf8_lossy(bytes).into_owned(),
-        // CAs fill a TeletexString with either UTF-8 or ISO 8859-1.
+        // A TeletexString may hold either UTF-8 or ISO 8859-1, depending on the CA.
         (_, Ok(text)) => text.to_owned(),
         (_, Err(_)) => bytes.iter().copied().map(char::from).collect(),
     }
 }
 
-/// Returns a name as MQ displays it.
+/// Formats a name as IBM MQ displays it.
 pub(crate) fn display(name: &X509Name<'_>) -> String {
     let mut parts = Vec::new();
     for attribute in name.iter_attributes() {

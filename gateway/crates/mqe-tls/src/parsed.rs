@@ -1,4 +1,4 @@
-//! The fields of a certificate that decide whether it is accepted, and the checks that need no other certificate.
+//! The certificate fields that verification uses, and the checks on a single certificate.
 
 use std::net::IpAddr;
 
@@ -18,20 +18,21 @@ const DIRECTORY_NAME: u8 = 0xA4;
 #[derive(Debug, Clone)]
 pub(crate) struct Parsed {
     pub(crate) der: CertificateDer<'static>,
-    /// The subject, for messages.
+    /// The subject, formatted for error messages.
     pub(crate) title: String,
     pub(crate) subject: Name,
     pub(crate) issuer: Name,
     pub(crate) encoded_subject: Vec<u8>,
     pub(crate) encoded_issuer: Vec<u8>,
-    /// Without leading zeros.
+    /// The serial number without leading zeros.
     pub(crate) serial: Vec<u8>,
     /// The SubjectPublicKeyInfo.
     pub(crate) key: Vec<u8>,
     pub(crate) issuer_key_id: KeyId,
     pub(crate) not_before: i64,
     pub(crate) not_after: i64,
-    /// The name constraints that webpki checks: the content of the extension, without distinguished names.
+    /// The name constraints that webpki checks. This is the extension's content with the distinguished names
+    /// removed.
     pub(crate) host_constraints: Option<Vec<u8>>,
     pub(crate) has_alternative_names: bool,
     key_id: KeyId,
@@ -47,12 +48,12 @@ pub(crate) struct Parsed {
     extension_flaw: Option<Flaw>,
 }
 
-/// The optional identifier of a key.
+/// A key identifier, which may be absent.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct KeyId(Option<Vec<u8>>);
 
 impl KeyId {
-    /// Returns the issuer's key identifier among the extensions of a certificate or revocation list.
+    /// Extracts the authority key identifier from the extensions of a certificate or revocation list.
     pub(crate) fn of_issuer(extensions: &[X509Extension<'_>]) -> Self {
         Self(extensions.iter().find_map(|extension| match extension.parsed_extension() {
             ParsedExtension::AuthorityKeyIdentifier(id) => Some(id.key_identifier.as_ref()?.0.to_vec()),
@@ -60,7 +61,7 @@ impl KeyId {
         }))
     }
 
-    /// Returns whether the two are equal, or `None` if one is missing.
+    /// Returns whether the identifiers are equal, or `None` if either is absent.
     pub(crate) fn equals(&self, other: &Self) -> Option<bool> {
         Some(self.0.as_ref()? == other.0.as_ref()?)
     }
@@ -83,7 +84,8 @@ impl Parsed {
         self.subject == self.issuer && self.key_id.equals(&self.issuer_key_id) != Some(false)
     }
 
-    /// Returns whether `issuer` signed this certificate. Without a supported algorithm, names and key identifiers decide.
+    /// Returns `true` if `issuer` signed this certificate. If the algorithm is unsupported, compares only
+    /// names and key identifiers.
     pub(crate) fn is_issued_by(&self, issuer: &Self) -> bool {
         self.issuer == issuer.subject
             && match signature::verify(&self.der, &issuer.key) {
@@ -92,7 +94,8 @@ impl Parsed {
             }
     }
 
-    /// Returns whether a CA's certificate looks like one that `openssl req -x509` made for a single client or server.
+    /// Returns `true` if this CA certificate looks like one that `openssl req -x509` created for a single
+    /// client or server.
     pub(crate) fn resembles_an_end(&self, is_one_of_several: bool) -> bool {
         let has_no_usage = self.is_ca.is_some() && self.key_usage.is_none();
         self.is_self_signed() && (self.has_alternative_names || is_one_of_several && has_no_usage)
@@ -116,14 +119,15 @@ impl Parsed {
         names.flat_map(|names| &names.value.general_names).filter_map(host).collect()
     }
 
-    /// Returns whether a client accepts this certificate for a host. A wildcard in `host` stands for some label.
+    /// Returns `true` if a client would accept this certificate for `host`. A wildcard in `host` is replaced
+    /// by an arbitrary label.
     pub(crate) fn is_for_host(&self, host: &str) -> bool {
         let (host, own) =
             (ServerName::try_from(host.replace('*', "any")), webpki::EndEntityCert::try_from(&self.der));
         host.ok().zip(own.ok()).is_some_and(|(host, own)| own.verify_is_valid_for_subject_name(&host).is_ok())
     }
 
-    /// Checks that this certificate can identify one end of a connection.
+    /// Checks that this certificate is valid as the end-entity certificate for `role`.
     pub(crate) fn check_as_end(&self, role: Role, now: i64) -> Result<(), Flaw> {
         if self.is_version_1 {
             return Err(Flaw::Version1);
@@ -140,10 +144,10 @@ impl Parsed {
         }
     }
 
-    /// Checks the key usage and the extended key usage of one end's certificate.
+    /// Checks the key usage and extended key usage of an end-entity certificate.
     pub(crate) fn check_usage(&self, role: Role) -> Result<(), Flaw> {
         self.check_role(role)?;
-        // These are the usages that OpenSSL accepts, although only the first is strictly right for ECDHE.
+        // Accept the same usages as OpenSSL, although only digitalSignature is strictly correct for ECDHE.
         let may_sign = self.key_usage.is_none_or(|usage| {
             usage.digital_signature()
                 || usage.key_agreement()
@@ -152,7 +156,8 @@ impl Parsed {
         if may_sign { Ok(()) } else { Err(Flaw::MayNotSign) }
     }
 
-    /// Checks that this certificate may issue others. Only the top of a chain may lack basicConstraints, as old roots do.
+    /// Checks that this certificate may issue others. Only the top of a chain may lack basicConstraints, as
+    /// old roots do.
     pub(crate) fn check_authority(&self, is_top: bool) -> Result<(), Flaw> {
         let may_issue = self.key_usage.map(|usage| usage.key_cert_sign());
         let is_old_root = is_top && (self.is_version_1 && self.is_self_signed() || may_issue == Some(true));
@@ -162,7 +167,8 @@ impl Parsed {
         if may_issue == Some(false) { Err(Flaw::MayNotIssue) } else { Ok(()) }
     }
 
-    /// Checks this certificate as the issuer of a path, which starts with the end's own certificate.
+    /// Checks this certificate as the issuer of the path `below`, which starts with the end-entity
+    /// certificate.
     pub(crate) fn check_as_issuer(
         &self,
         below: &[&Self],
@@ -172,7 +178,8 @@ impl Parsed {
     ) -> Result<(), Rejection> {
         let own = self.check_authority(is_top).and(self.check_validity(now)).and(self.check_role(role));
         own.and(self.extension_flaw.clone().map_or(Ok(()), Err)).map_err(|flaw| self.blame(flaw))?;
-        // A CA's certificate for its own next key counts for neither constraint (RFC 5280, 6.1).
+        // Self-issued certificates, as used for CA key rollover, are exempt from path length and name
+        // constraints (RFC 5280, 6.1).
         let authorities = below.iter().skip(1).filter(|one| one.subject != one.issuer);
         if self.path_length.is_some_and(|limit| authorities.clone().count() > limit as usize) {
             return Err(self.blame(Flaw::PathTooLong));
@@ -185,7 +192,7 @@ impl Parsed {
         if are_allowed { Ok(()) } else { Err(Flaw::NameConstraint.into()) }
     }
 
-    /// Returns the rejection of a certificate that this one issued.
+    /// Returns the rejection for a chain in which this certificate is an issuer with `flaw`.
     pub(crate) fn blame(&self, flaw: Flaw) -> Rejection {
         Rejection::Issuer { issuer: format!("the certificate {}", self.title), flaw }
     }
@@ -249,10 +256,12 @@ impl Parsed {
                 self.excluded = directory_names(constraints.excluded_subtrees.as_deref());
                 self.host_constraints = Some(without_directory_names(extension.value));
             }
-            // The arc 2.5.29 has the standard extensions. A restriction that cannot be read must not be ignored.
+            // The OID arc 2.5.29 holds the standard extensions. An unparsable restriction must not be
+            // ignored.
             _ => match extension.oid.as_bytes() {
                 [0x55, 0x1D, 15 | 19 | 30 | 37] => self.extension_flaw = Some(Flaw::Malformed),
-                // Alternative names, distribution points and policies may be critical. No policy is ever required.
+                // Alternative names, distribution points and policies are accepted even if critical, because
+                // no policy is ever required.
                 [0x55, 0x1D, 17 | 31 | 32 | 33 | 36 | 54] => {}
                 _ if extension.oid == x509_parser::oid_registry::OID_X509_EXT_CERT_TYPE => {}
                 _ if extension.critical => self.extension_flaw = Some(Flaw::CriticalExtension),
@@ -270,7 +279,8 @@ fn directory_names(subtrees: Option<&[GeneralSubtree<'_>]>) -> Vec<Name> {
     subtrees.unwrap_or_default().iter().filter_map(name).collect()
 }
 
-/// webpki refuses every certificate below a constraint on distinguished names, so those are checked here instead.
+/// Removes the distinguished names from encoded name constraints. webpki rejects every certificate under such
+/// a constraint, so this crate checks them itself.
 fn without_directory_names(constraints: &[u8]) -> Vec<u8> {
     let filter = |subtrees: der::Element<'_>| {
         let kept = subtrees.children().into_iter().filter(|one| one.content.first() != Some(&DIRECTORY_NAME));

@@ -13,7 +13,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 pub(crate) struct Section<'a> {
     pub(crate) line: usize,
     pub(crate) label: &'a str,
-    /// Empty if the section is encrypted.
+    /// The decoded content. Empty if the section is encrypted.
     pub(crate) der: Vec<u8>,
     pub(crate) is_encrypted: bool,
 }
@@ -21,23 +21,26 @@ pub(crate) struct Section<'a> {
 #[derive(Default)]
 pub(crate) struct Pem<'a> {
     pub(crate) sections: Vec<Section<'a>>,
-    /// The first line outside the sections that looks like a part of one, and not like a comment.
+    /// The number of the first line outside any section that looks like PEM data rather than a comment.
     pub(crate) stray_line: Option<usize>,
 }
 
-/// The error never quotes the text, which may be a key.
+/// A malformed PEM section, identified by its first line. The error never quotes the text, which may be a
+/// key.
 #[derive(Debug, thiserror::Error)]
 #[error("the PEM section that starts on line {0} is damaged or incomplete; copy it again from its source")]
 pub(crate) struct Damaged(usize);
 
-/// Reads the sections. A marker may share its line with another, as after `cat` of files without a final newline.
+/// Parses the sections. Two markers may share a line, which happens when files without a final newline are
+/// concatenated.
 pub(crate) fn parse(text: &str) -> Result<Pem<'_>, Damaged> {
     let mut pem = Pem::default();
     let mut open: Option<(usize, &str)> = None;
     let mut body = String::new();
     for (number, mut rest) in (1..).zip(text.lines()) {
         while !rest.is_empty() {
-            // Pasting into a document or YAML indents the lines, and joined files each bring their byte order mark.
+            // Skip the indentation added by pasting into a document or YAML, and the byte order marks of
+            // concatenated files.
             rest = rest.trim_start_matches(|c: char| c.is_whitespace() || c == '\u{feff}' || c == '\u{1a}');
             let Some((line, label)) = open else {
                 let Some((label, after)) =

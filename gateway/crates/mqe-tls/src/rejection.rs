@@ -1,4 +1,5 @@
-//! Why a certificate is not accepted. Each text continues a sentence that starts with the certificate.
+//! The reasons for rejecting a certificate. Each message completes a sentence whose subject is the
+//! certificate.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,14 +10,14 @@ use rustls::{CertificateError, OtherError};
 use crate::certificate::date;
 use crate::signature::{SUPPORTED_KEYS, SUPPORTED_SIGNATURES};
 
-/// The end of a connection that a certificate identifies.
+/// The side of a connection that a certificate identifies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
     Client,
     Server,
 }
 
-/// What is wrong with one certificate.
+/// A defect of a single certificate.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Flaw {
     #[error("expired on {}; replace it", date(*.0))]
@@ -90,7 +91,7 @@ impl fmt::Display for Role {
     }
 }
 
-/// rustls chooses the alert for the other end by the variant.
+/// rustls chooses the alert that it sends to the peer from the error variant.
 impl From<Rejection> for rustls::Error {
     fn from(rejection: Rejection) -> Self {
         let at = |seconds: i64| {

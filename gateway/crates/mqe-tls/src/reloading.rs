@@ -1,4 +1,5 @@
-//! Keeps the configuration built from the last valid files, and closes connections whose certificates become revoked.
+//! Keeps the configuration built from the last valid files, and closes connections whose certificates become
+//! revoked.
 
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -18,31 +19,32 @@ use crate::rejection::{Flaw, Rejection, Role};
 use crate::revocation::Lists;
 use crate::stream::{Socket, Stream};
 
-/// A certificate in use, and the file it came from.
+/// A certificate in use and its source file, for reporting expiry dates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Expiry {
-    /// The file.
+    /// The file that contains the certificate.
     pub file: PathBuf,
-    /// The certificate.
+    /// The certificate, including its expiry time.
     pub certificate: Certificate,
 }
 
-/// What acceptors and connectors have in common.
+/// Certificate reloading, implemented by both acceptors and connectors.
 pub trait Reload: fmt::Debug + Send + Sync {
-    /// Reads the files again, and returns whether they changed. After an error the previous ones stay in use.
+    /// Rereads the files and returns whether they changed. After an error, the previous files stay in use.
     fn reload(&self) -> Result<bool, FileError>;
 
-    /// Returns the certificate of this end's chain that expires first, and the trusted CA that expires last.
+    /// Returns the certificate in the local chain that expires first, and the trusted CA that expires last.
     fn expiries(&self) -> Vec<Expiry>;
 
-    /// Returns what is wrong with the files in use. Loading tolerates faults, so that a service can start; reloading does not.
+    /// Returns the findings for the files in use. The initial load tolerates faults so that a service can
+    /// start, but a reload does not.
     #[doc(hidden)]
     fn findings(&self) -> Vec<Finding> {
         Vec::new()
     }
 
-    /// Returns the error that [`Reload::reload`] would return, and changes nothing.
+    /// Returns the error that [`Reload::reload`] would return, without reloading.
     #[doc(hidden)]
     fn check_reload(&self) -> Result<(), FileError> {
         Ok(())
@@ -51,9 +53,10 @@ pub trait Reload: fmt::Debug + Send + Sync {
 
 pub(crate) struct Reloading<C> {
     files: Files,
-    /// The role of this end.
+    /// The role of the local endpoint.
     role: Role,
-    /// Held while loading, so that handshakes never wait for a file.
+    /// The last load attempt. This lock is held during file I/O instead of `state`, so that handshakes never
+    /// wait for a file.
     attempt: Mutex<Attempt>,
     state: Mutex<State<C>>,
 }
@@ -62,7 +65,7 @@ pub(crate) struct Reloading<C> {
 struct Attempt {
     digest: u64,
     outcome: Result<(), FileError>,
-    /// When a refused certificate becomes valid.
+    /// The time at which to retry with the same contents, because a rejected certificate becomes valid then.
     retry_at: Option<i64>,
 }
 
@@ -75,11 +78,11 @@ struct State<C> {
 pub(crate) struct Loaded<C> {
     pub(crate) config: C,
     material: Material,
-    /// When the next entry of the CA file expires.
+    /// The time at which the next entry of the CA file expires.
     next_expiry: Option<i64>,
 }
 
-/// A connection, and what is needed to repeat its verification with other revocation lists.
+/// An established connection, with the data needed to verify it again against new revocation lists.
 struct Admitted {
     socket: Weak<Socket>,
     chain: Box<[CertificateDer<'static>]>,
@@ -111,7 +114,8 @@ impl<C> Reloading<C> {
             .iter()
             .flat_map(|identity| identity.path())
             .min_by_key(|one| one.not_after);
-        // A bundle keeps an old CA beside its successor. The others are reported as findings.
+        // A bundle keeps an old CA together with its successor, so report the latest expiry. Earlier ones are
+        // reported as findings.
         let ca = loaded.material.trusted().max_by_key(|one| one.not_after);
         let expiries =
             [self.files.cert.clone().zip(own), self.files.ca.clone().zip(ca)].into_iter().flatten();
@@ -131,7 +135,8 @@ impl<C> Reloading<C> {
     pub(crate) fn reload(&self, build: Build<'_, C>) -> Result<bool, FileError> {
         let mut attempt = lock(&self.attempt);
         let contents = self.files.read().inspect_err(|_| {
-            // The files may return to the content of the last attempt, which is then no longer in use.
+            // The lists in use differ from the last attempt, so force a reload even if the files revert to
+            // that content.
             if self.reload_lists(build) {
                 attempt.retry_at = Some(0);
             }
@@ -148,7 +153,8 @@ impl<C> Reloading<C> {
         outcome.map(|()| true)
     }
 
-    /// Completes the verification of a connection whose handshake used `loaded`, and registers it for later revocations.
+    /// Completes the verification of a connection whose handshake used `loaded`, and registers it for later
+    /// revocations.
     pub(crate) fn admit(&self, stream: &Stream, loaded: &Arc<Loaded<C>>) -> Result<(), TlsError> {
         let (Some(authorities), chain @ [own, intermediates @ ..]) =
             (&loaded.material.authorities, stream.peer_chain())
@@ -156,7 +162,8 @@ impl<C> Reloading<C> {
             return Ok(());
         };
         let inspection = self.inspection();
-        // Resuming does not verify the certificates again, and every session yields the ticket for the next.
+        // Resumption skips certificate verification, and each session issues a ticket for the next, so expiry
+        // must be checked here.
         if stream.is_resumed() {
             let sent = chain.iter().filter_map(|der| crate::certificate::parse(der));
             let mut ends = sent.map(|one| one.validity().not_after.timestamp()).chain(loaded.next_expiry);
@@ -181,7 +188,8 @@ impl<C> Reloading<C> {
         Ok(())
     }
 
-    /// Returns the outcome, and the time at which another attempt with the same contents may succeed.
+    /// Tries to install `contents`. Returns the outcome, and the time at which a retry with the same contents
+    /// may succeed.
     fn try_contents(
         &self,
         contents: &Contents,
@@ -199,8 +207,8 @@ impl<C> Reloading<C> {
         (outcome, retry_at)
     }
 
-    /// Applies changed revocation lists while another file is invalid, and returns whether it did. The caller reports the
-    /// error that it already has.
+    /// Applies changed revocation lists while another file is invalid, and returns whether it did. Errors are
+    /// dropped because the caller already has one to report.
     fn reload_lists(&self, build: Build<'_, C>) -> bool {
         let changed = self.loaded().material.with_changed_lists(&self.files);
         changed.ok().flatten().is_some_and(|material| self.replace(material, build).is_ok())
@@ -220,7 +228,8 @@ impl<C> Reloading<C> {
             state.live.clone()
         };
         let lists = &loaded.material.lists;
-        // Verifying every connection again would be slow, and is needed only if a list names a certificate that it may use.
+        // Verifying every connection again would be slow. Do it only if a list names a certificate that the
+        // connection may depend on.
         let mut suspects: Vec<(&Arc<Authorities>, bool)> = Vec::new();
         for admitted in &live {
             let Some(socket) = admitted.socket.upgrade() else { continue };
@@ -240,7 +249,8 @@ impl<C> Reloading<C> {
         Ok(())
     }
 
-    /// The connection passed the same verification before, so only the lists can fail it.
+    /// Verifies a connection again with new revocation lists, as of its original time. It passed before, so
+    /// only the lists can cause a failure.
     fn is_revoked(&self, admitted: &Admitted, lists: &Lists) -> bool {
         let check = Inspection { now: admitted.time, ..self.inspection() }.peer_check(lists);
         let verify = |(own, intermediates)| admitted.authorities.verify(own, intermediates, check);
@@ -253,11 +263,12 @@ impl<C> Reloading<C> {
 }
 
 impl<C> State<C> {
-    /// Adds a connection, and returns the files in use.
+    /// Registers a connection and returns the current configuration.
     fn register(&mut self, admitted: Arc<Admitted>) -> Arc<Loaded<C>> {
         if self.live.len() == self.live.capacity() {
             self.live.retain(|one| one.socket.strong_count() > 0);
-            // Leaves room for as many again, so that pruning takes constant time per connection.
+            // Reserve as much free capacity as there are live entries, so that pruning takes amortized
+            // constant time.
             self.live.reserve(self.live.len());
         }
         self.live.push(admitted);

@@ -1,4 +1,5 @@
-//! Certificate revocation lists. A list applies to the certificates that were issued with the key that signed it.
+//! Certificate revocation lists. A list applies to the certificates that were issued with the key that signed
+//! it.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -20,28 +21,29 @@ pub(crate) struct Lists(Vec<List>);
 
 #[derive(Debug, Clone)]
 struct List {
-    /// The issuer, for messages.
+    /// The issuer, formatted for messages.
     title: String,
     issuer: Name,
     key_id: KeyId,
     signer: Signer,
-    /// Without leading zeros.
+    /// The revoked serial numbers, without leading zeros.
     serials: HashSet<Box<[u8]>>,
-    /// The time of issue and the CRL number, which order the lists of one CA.
+    /// The issue time and the CRL number, which order the lists of one CA.
     version: (i64, Option<BigUint>),
     next_update: Option<i64>,
     unsupported_algorithm: Option<String>,
-    /// The CA file has the issuer's name, but only with other keys.
+    /// Whether the CA file has the issuer's name, but only with keys that did not sign this list.
     is_from_other_key: bool,
-    /// It is no longer in the file, but nothing there replaces it.
+    /// Whether the list was retained from an earlier load because the current file has no replacement for it.
     is_kept: bool,
 }
 
 #[derive(Debug, Clone)]
 enum Signer {
-    /// The key of an entry of the CA file.
+    /// The key of the CA file entry that signed the list.
     Known(Vec<u8>),
-    /// An intermediate that the other end sends, for example. This is the encoded list, to be verified then.
+    /// The signer is not in the CA file, and may be an intermediate that the peer sends. Holds the encoded
+    /// list, to be verified during the handshake.
     Unknown(Vec<u8>),
 }
 
@@ -53,7 +55,8 @@ impl Lists {
     ) -> Result<Self, FileError> {
         let lists: Vec<_> =
             encoded.into_iter().map(|der| List::new(path, der, authorities)).collect::<Result<_, _>>()?;
-        // After a CA has changed its key, the list of the old key may stay next to the new one. It must not take its place.
+        // After a CA key rollover, the old key's list may accompany the new one, but must not be the only
+        // list for that CA.
         let is_alone =
             |list: &List| lists.iter().all(|other| other.issuer != list.issuer || other.is_from_other_key);
         if let Some(List { title, .. }) = lists.iter().find(|list| list.is_from_other_key && is_alone(list)) {
@@ -66,8 +69,8 @@ impl Lists {
         Ok(Self(lists))
     }
 
-    /// Adds the previous lists whose revocations would otherwise be lost, if there are any. Refusing the file instead would
-    /// hold up its new revocations.
+    /// Returns these lists plus the previous ones whose revocations would otherwise be lost, or `None` if
+    /// there are none. Rejecting the file instead would delay its new revocations.
     pub(crate) fn keeping(&self, previous: &Self, authorities: &Authorities) -> Option<Self> {
         let is_retired = |old: &List| match &old.signer {
             Signer::Known(key) => authorities.named(&old.issuer).all(|entry| entry.certificate.key != *key),
@@ -82,13 +85,14 @@ impl Lists {
         Some(Self(self.0.iter().cloned().chain(kept).collect()))
     }
 
-    /// Returns whether a list has the certificate's issuer name and serial number. This needs no signature check.
+    /// Returns `true` if any list contains the certificate's issuer name and serial number. Signatures are
+    /// not checked.
     pub(crate) fn mentions(&self, certificate: &Parsed) -> bool {
         self.0.iter().any(|list| list.mentions(certificate))
     }
 
-    /// Returns whether a certificate is revoked. If its issuer's key is unknown, a list applies unless it is evidently
-    /// another key's.
+    /// Returns `true` if a certificate is revoked. If the issuer's key is unknown, a list applies unless it
+    /// was evidently signed by another key.
     pub(crate) fn revokes(&self, certificate: &Parsed, issuer_key: Option<&[u8]>) -> bool {
         self.0.iter().filter(|list| list.mentions(certificate)).any(|list| {
             let signature = match (&list.signer, issuer_key) {
@@ -187,7 +191,7 @@ impl List {
     }
 }
 
-/// Describes a list that does not simply name the revoked certificates of its own issuer.
+/// Returns an error message unless the list is a complete, direct, version 2 CRL that conforms to RFC 5280.
 fn unsupported_form(list: &CertificateRevocationList<'_>) -> Option<&'static str> {
     use webpki::Error as E;
     if list.version().is_none() {

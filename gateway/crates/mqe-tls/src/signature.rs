@@ -18,7 +18,7 @@ pub(crate) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Signature {
     Valid,
-    /// Another key made it, or the data is damaged.
+    /// The signature was made with another key, or the data is corrupt.
     Invalid,
     /// The algorithm or the key is not supported.
     Unverifiable,
@@ -43,14 +43,16 @@ pub(crate) fn verify(signed: &[u8], key: &[u8]) -> Signature {
     if is_valid { Signature::Valid } else { Signature::Invalid }
 }
 
-/// Returns the name of the algorithm that signed a certificate or revocation list, unless it is supported.
+/// Returns the name of the signature algorithm of a certificate or revocation list, or `None` if it is
+/// supported.
 pub(crate) fn unsupported_algorithm(signed: &[u8]) -> Option<String> {
     let identifier = der::fields(signed).get(1)?.content;
     let is_supported = ALGORITHMS.all.iter().any(|known| *known.signature_alg_id() == *identifier);
     (!is_supported).then(|| algorithm_name(identifier))
 }
 
-/// Returns whether a certificate is signed with MD2, MD4, MD5 or SHA-1, which other TLS implementations refuse too.
+/// Returns whether a certificate is signed with MD2, MD4, MD5 or SHA-1, which other TLS implementations
+/// refuse too.
 pub(crate) fn is_obsolete(signed: &[u8]) -> bool {
     const PKCS1: [u8; 8] = [0x2A, 0x86, 0x48, 0x86, 0xF7, 0x0D, 1, 1];
     const ECDSA_WITH_SHA1: [u8; 7] = [0x2A, 0x86, 0x48, 0xCE, 0x3D, 4, 1];
@@ -58,7 +60,7 @@ pub(crate) fn is_obsolete(signed: &[u8]) -> bool {
     oid.is_some_and(|oid| oid == ECDSA_WITH_SHA1 || matches!(oid.strip_prefix(&PKCS1), Some([2..=5])))
 }
 
-/// Names an algorithm from the content of its AlgorithmIdentifier.
+/// Returns the name of an algorithm, given the content of its AlgorithmIdentifier.
 fn algorithm_name(identifier: &[u8]) -> String {
     let Ok((_, oid)) = Oid::from_der(identifier) else { return "an invalid algorithm".to_owned() };
     match oid.to_id_string().as_str() {
@@ -68,7 +70,7 @@ fn algorithm_name(identifier: &[u8]) -> String {
     }
 }
 
-/// Returns whether signatures of this SubjectPublicKeyInfo can be verified.
+/// Returns `true` if signatures made with this SubjectPublicKeyInfo can be verified.
 pub(crate) fn is_supported_key(key: &[u8]) -> bool {
     use rustls::pki_types::alg_id::{ECDSA_P256, ECDSA_P384, ED25519, RSA_ENCRYPTION};
     let [kind, public] = der::fields(key)[..] else { return false };

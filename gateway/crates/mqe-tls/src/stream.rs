@@ -1,7 +1,7 @@
 //! An encrypted TCP connection.
 //!
-//! It has the readiness interface of tokio's `TcpStream`, which lets one task read while it writes and keeps no read buffer
-//! for an idle connection. `AsyncRead` and `AsyncWrite` are built on that.
+//! It has the readiness interface of tokio's `TcpStream`, which lets one task read while it writes and keeps
+//! no read buffer for an idle connection. `AsyncRead` and `AsyncWrite` are built on that.
 
 use std::cell::RefCell;
 use std::io::{self, BufRead, IoSlice, Write};
@@ -24,12 +24,12 @@ use crate::certificate::Certificate;
 use crate::error::TlsError;
 
 const READ_BYTES_MAX: usize = 64 * 1024;
-/// How long a server keeps reading after a failed handshake. Closing with unread input would reset the connection, and the
-/// client might never see the alert.
+/// How long a server keeps reading after a failed handshake. Closing with unread input would reset the
+/// connection, and the client might never see the alert.
 const LINGER: Duration = Duration::from_secs(1);
 
 thread_local! {
-    /// rustls would read only 4 KiB per system call.
+    /// A shared read buffer. Without it, rustls would read only 4 KiB per system call.
     static CIPHERTEXT: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_BYTES_MAX].into());
 }
 
@@ -38,7 +38,7 @@ pub fn is_handshake(first_byte: u8) -> bool {
     first_byte == u8::from(rustls::ContentType::Handshake)
 }
 
-/// The part of a stream that a revocation reaches from another task.
+/// The socket of a stream, shared so that another task can close it on revocation.
 #[derive(Debug)]
 pub(crate) struct Socket {
     tcp: TcpStream,
@@ -72,16 +72,16 @@ impl Write for &Socket {
     }
 }
 
-/// A TLS connection after its handshake.
+/// An established TLS connection.
 ///
-/// Written data may stay buffered until the stream is flushed. An end without `close_notify` is reported as a normal end,
-/// because every protocol above has its own framing.
+/// Written data may stay buffered until the stream is flushed. A close without `close_notify` is reported as
+/// a normal EOF, because every protocol on top has its own framing.
 pub struct Stream {
     socket: Arc<Socket>,
     tls: Box<Connection>,
-    /// Decrypted, and not yet returned.
+    /// Decrypted data that has not been read yet.
     plaintext: BytesMut,
-    /// How the input ended. It is reported after the plaintext.
+    /// The EOF or error that ended the input. It is reported after the remaining plaintext.
     end: Option<Result<(), TlsError>>,
 }
 
@@ -108,7 +108,7 @@ impl Stream {
                 Some(Err(error)) => return Err(error.clone().into()),
                 _ if !self.tls.is_handshaking() => return flushed,
                 Some(Ok(())) => return Err(TlsError::Closed.into()),
-                // If the write failed, the input says why.
+                // If the write failed, keep reading to get the peer's alert.
                 None => {}
             }
             self.socket.tcp.readable().await?;
@@ -133,7 +133,7 @@ impl Stream {
         &self.socket.tcp
     }
 
-    /// Returns the other end's verified certificate, if it presented one.
+    /// Returns the peer's verified certificate, if it presented one.
     pub fn peer(&self) -> Option<Certificate> {
         Certificate::parse(self.peer_chain().first()?)
     }
@@ -174,7 +174,8 @@ impl Stream {
         self.socket.tcp.ready(interest).await
     }
 
-    /// Appends the available plaintext to `buffer` and returns its length: 0 at the end, `WouldBlock` if there is none yet.
+    /// Appends the available plaintext to `buffer` and returns its length. Returns 0 at EOF, and `WouldBlock`
+    /// if no data is available yet.
     pub fn try_read_buf(&mut self, buffer: &mut BytesMut) -> io::Result<usize> {
         self.fill()?;
         let length = self.plaintext.len();
@@ -182,7 +183,8 @@ impl Stream {
         Ok(length)
     }
 
-    /// Encrypts a prefix of `pieces` and returns its length, or fails with `WouldBlock` while earlier output is buffered.
+    /// Encrypts a prefix of `pieces` and returns its length, or fails with `WouldBlock` while earlier output
+    /// is buffered.
     pub fn try_write_vectored(&mut self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
         self.try_flush()?;
         let written = self.tls.writer().write_vectored(pieces)?;
@@ -201,12 +203,12 @@ impl Stream {
         Ok(())
     }
 
-    /// Makes plaintext available. It succeeds without any only at the end of the input.
+    /// Fills the plaintext buffer. Success with an empty buffer means EOF.
     fn fill(&mut self) -> io::Result<()> {
         self.socket.check()?;
         if !self.has_buffered_input() {
             self.receive()?;
-            // An alert or a key update may be due. If this fails, so does the next write.
+            // An alert or key update may need to be sent. If that fails, the next write reports the error.
             let _ = self.try_flush();
         }
         match &self.end {
@@ -220,7 +222,8 @@ impl Stream {
     fn receive(&mut self) -> io::Result<()> {
         CIPHERTEXT.with_borrow_mut(|scratch| {
             let (tcp, mut length) = (&self.socket.tcp, None);
-            // A short read has emptied the socket. Reporting `WouldBlock` saves the system call that would find that out.
+            // A short read means that the socket is drained. Returning `WouldBlock` clears the readiness flag
+            // and saves a system call.
             let outcome = tcp.try_io(Interest::READABLE, || match *length.insert(tcp.try_read(scratch)?) {
                 1..READ_BYTES_MAX => Err(io::ErrorKind::WouldBlock.into()),
                 read => Ok(read),
@@ -233,7 +236,8 @@ impl Stream {
         })
     }
 
-    /// The error is the end of the input, orderly or not.
+    /// Decrypts `ciphertext` into the plaintext buffer. `Err` means that the input has ended, and holds `Ok`
+    /// for an orderly close or else the error.
     fn decrypt(&mut self, mut ciphertext: &[u8]) -> Result<(), Result<(), TlsError>> {
         while !ciphertext.is_empty() {
             // Reading from a slice fails only if the buffer for one handshake message is full.
@@ -273,7 +277,7 @@ fn ignore_would_block(error: io::Error) -> io::Result<()> {
     if error.kind() == io::ErrorKind::WouldBlock { Ok(()) } else { Err(error) }
 }
 
-/// Leaves out the plaintext.
+/// Omits the plaintext.
 impl std::fmt::Debug for Stream {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("Stream").field(&self.socket.tcp).finish()

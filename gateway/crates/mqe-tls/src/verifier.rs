@@ -1,4 +1,4 @@
-//! Plugs the verification of the other end's certificate into rustls, for both directions.
+//! The rustls certificate verifiers for clients and servers.
 
 use std::sync::Arc;
 
@@ -15,13 +15,13 @@ use crate::rejection::Role;
 use crate::revocation::Lists;
 use crate::signature::ALGORITHMS;
 
-/// Java refuses a handshake message of more than 32 KiB.
+/// The maximum total size of the CA hints. Java rejects a handshake message larger than 32 KiB.
 const HINT_BYTES_MAX: usize = 30 << 10;
 
 /// The host name that a server's certificate must have.
 #[derive(Debug, Clone)]
 pub(crate) enum HostName {
-    /// The one that was sent as SNI.
+    /// The name that was sent as SNI.
     Requested,
     Fixed(ServerName<'static>),
     Any,
@@ -39,7 +39,7 @@ pub(crate) struct ClientVerifier {
     authorities: Arc<Authorities>,
     lists: Arc<Lists>,
     is_mandatory: bool,
-    /// The issuers by which a client chooses its certificate. Without any, it may choose freely.
+    /// The issuer names that a client uses to choose its certificate. If there are none, it may choose any.
     hints: Vec<DistinguishedName>,
 }
 
@@ -55,7 +55,7 @@ impl ClientVerifier {
     }
 }
 
-/// The methods that both of rustls's traits have.
+/// Implements the methods that rustls's two verifier traits have in common.
 macro_rules! handshake_signatures {
     () => {
         fn verify_tls12_signature(

@@ -1,18 +1,20 @@
-//! Addresses with wildcards, as channel authentication records have them (IBM MQ, "Generic IP addresses"): parts are numbers,
-//! ranges such as `10-20`, or `*`; a `*` at the end stands for all parts that are missing. Host names are not looked up.
+//! IP address patterns for channel authentication records (IBM MQ, "Generic IP addresses").
+//!
+//! Each part is a number, a range such as `10-20`, or `*`. A trailing `*` matches all remaining parts. Host
+//! names are not resolved.
 
 use std::net::IpAddr;
 
-/// An address with wildcards.
+/// An IP address that may contain ranges and wildcards.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AddressPattern {
     v6: bool,
-    /// Each from and to; as many as the address has, or less and then any.
+    /// The inclusive range of each address part. Missing trailing parts match any value.
     parts: Vec<(u16, u16)>,
 }
 
 impl AddressPattern {
-    /// The pattern of a text; `None` is any address.
+    /// Parses a pattern. Returns `None` for an empty string or `*`, which match any address.
     pub fn read(text: &str) -> Result<Option<Self>, String> {
         let text = text.trim();
         if text.is_empty() || text == "*" {
@@ -57,7 +59,7 @@ impl AddressPattern {
         Self { v6: address.is_ipv6(), parts }
     }
 
-    /// Whether the address matches.
+    /// Returns `true` if `address` matches the pattern.
     pub fn matches(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
         self.v6 == address.is_ipv6()
@@ -68,7 +70,8 @@ impl AddressPattern {
                 .all(|((low, high), part)| (*low..=*high).contains(&part))
     }
 
-    /// The more, the more specific: from the left, a number before a range before `*`.
+    /// Returns a sort key that is greater for more specific patterns. Parts are compared from the left, and a
+    /// number ranks above a range, which ranks above `*`.
     pub fn specificity(&self) -> Vec<u32> {
         self.parts.iter().map(|(low, high)| u32::from(u16::MAX) + 1 - u32::from(high - low)).collect()
     }

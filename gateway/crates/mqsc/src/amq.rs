@@ -1,28 +1,29 @@
-//! The numbered messages that answer commands.
+//! The numbered AMQ messages that report the result of a command.
 
 use std::fmt;
 
 use crate::kind::{ObjectKind, Space};
 
-/// How grave a message is.
+/// The severity of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Severity {
-    /// It was done.
+    /// The command succeeded.
     Information,
-    /// It was not done.
+    /// The command failed.
     Error,
 }
 
 macro_rules! messages {
     ($($name:ident = $number:literal $severity:ident $text:literal;)+) => {
-        /// The number of a message.
+        /// An AMQ message number.
         #[derive(Clone, Copy, PartialEq, Eq, Hash)]
         pub struct Amq(u16);
 
         impl Amq {
             $(#[doc = concat!("AMQ", stringify!($number), ": ", $text)] pub const $name: Self = Self($number);)+
 
-            /// The sentence; of errors a heading, for the error itself has the particulars.
+            /// Returns the message text. For an error this is only a heading, because the error value carries
+            /// the details.
             pub const fn text(self) -> &'static str {
                 match self.0 {
                     $($number => $text,)+
@@ -30,7 +31,7 @@ macro_rules! messages {
                 }
             }
 
-            /// How grave it is.
+            /// Returns the severity of the message.
             pub const fn severity(self) -> Severity {
                 match self.0 {
                     $($number => Severity::$severity,)+
@@ -153,7 +154,7 @@ messages! {
     CHANNEL_FAILED = 9999 Error "Channel ended abnormally.";
 }
 
-/// The messages of a kind.
+/// The success messages for one object kind.
 struct OfKind {
     displayed: Amq,
     created: Amq,
@@ -223,27 +224,27 @@ fn of_kind(kind: ObjectKind) -> OfKind {
 }
 
 impl Amq {
-    /// An object of this kind is displayed.
+    /// Returns the message that heads a displayed object of this kind.
     pub fn displayed(kind: ObjectKind) -> Self {
         of_kind(kind).displayed
     }
 
-    /// An object of this kind has been defined.
+    /// Returns the message for a successful DEFINE of this kind.
     pub(crate) fn created(kind: ObjectKind) -> Self {
         of_kind(kind).created
     }
 
-    /// An object of this kind has been altered.
+    /// Returns the message for a successful ALTER of this kind.
     pub(crate) fn changed(kind: ObjectKind) -> Self {
         of_kind(kind).changed
     }
 
-    /// An object of this kind has been deleted.
+    /// Returns the message for a successful DELETE of this kind.
     pub(crate) fn deleted(kind: ObjectKind) -> Self {
         of_kind(kind).deleted
     }
 
-    /// There is no object of this kind with the name.
+    /// Returns the "not found" message for this kind.
     pub(crate) fn not_found(kind: ObjectKind) -> Self {
         match kind.space() {
             Space::Channel | Space::ClientChannel => Self::CHANNEL_NOT_FOUND,
@@ -256,17 +257,17 @@ impl Amq {
 }
 
 impl Amq {
-    /// Returns the message with this number, if it is one of this crate's.
+    /// Returns the message with this number, if this crate defines it.
     pub fn from_number(number: u16) -> Option<Self> {
         Some(Self(number)).filter(|message| !message.text().is_empty())
     }
 
-    /// The number alone.
+    /// Returns the number without the `AMQ` prefix.
     pub const fn number(self) -> u16 {
         self.0
     }
 
-    /// The number with the letter of its severity, as products from 9.1 on print it.
+    /// Formats the number with its severity letter, such as `AMQ8006I`, as IBM MQ 9.1 and later do.
     pub fn with_letter(self) -> String {
         let letter = match self.severity() {
             Severity::Information => 'I',

@@ -1,4 +1,4 @@
-//! Attributes with their values: what a command sets, or all that an object has.
+//! A map of attribute values, either those that a command sets or all those of an object.
 
 use std::sync::Arc;
 
@@ -10,13 +10,14 @@ use crate::table::{row, rows};
 use crate::value::Value;
 use crate::words::{Attribute, Keyword};
 
-/// Attributes with their values, in a fixed order.
+/// An ordered map from attributes to values.
 ///
-/// Those of a command fit the kind of its object: type, range and length have been checked against the table. The
-/// typed getters answer `None` for an attribute that is not there or is of another type.
+/// The attributes of a command are valid for its object kind: type, range and length have been checked
+/// against the table. The typed getters return `None` if the attribute is absent or has another type.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Attributes(
-    /// Sorted. Each object has some fifty, and nearly all values are those of the object that it was made from: they are shared.
+    /// Sorted by attribute. Values are shared because each object has about fifty, and nearly all equal those
+    /// of the object it was created from.
     Vec<(Attribute, Arc<Value>)>,
 );
 
@@ -28,7 +29,7 @@ impl std::fmt::Debug for Attributes {
 }
 
 impl Attributes {
-    /// Returns a copy for records such as events and logs, in which passwords and the data of exits are masked.
+    /// Returns a copy with passwords and exit data masked, for use in events and logs.
     #[must_use]
     pub fn masked(&self) -> Self {
         let mask = |(attribute, value): &(Attribute, Arc<Value>)| match &**value {
@@ -42,63 +43,63 @@ impl Attributes {
         Self(self.0.iter().map(mask).collect())
     }
 
-    /// None at all.
+    /// Creates an empty map.
     pub const fn new() -> Self {
         Self(Vec::new())
     }
 
-    /// None yet, with room for so many.
+    /// Creates an empty map with capacity for `count` attributes.
     pub fn with_capacity(count: usize) -> Self {
         Self(Vec::with_capacity(count))
     }
 
-    /// Every attribute that can be set on an object of this kind, with the values of its SYSTEM.DEFAULT object when
-    /// the queue manager is created.
+    /// Returns every settable attribute of this kind, with the value that its SYSTEM.DEFAULT object has in a
+    /// new queue manager.
     pub fn defaults(kind: ObjectKind) -> Self {
         rows(kind).filter_map(|row| Some((row.attribute(), row.default_value()?))).collect()
     }
 
-    /// The value of one.
+    /// Returns the value of `attribute`.
     pub fn get(&self, attribute: Attribute) -> Option<&Value> {
         self.find(attribute).ok().map(|at| &*self.0[at].1)
     }
 
-    /// The value of a number.
+    /// Returns the value of an integer attribute.
     pub fn int(&self, attribute: Attribute) -> Option<i32> {
         if let Some(Value::Int(number)) = self.get(attribute) { Some(*number) } else { None }
     }
 
-    /// The value of a word.
+    /// Returns the value of a keyword attribute.
     pub fn keyword(&self, attribute: Attribute) -> Option<Keyword> {
         if let Some(Value::Keyword(keyword)) = self.get(attribute) { Some(*keyword) } else { None }
     }
 
-    /// Whether the word of a pair such as ENABLED and DISABLED, YES and NO is this one.
+    /// Returns `true` if `attribute` is set to `keyword`, such as ENABLED or YES.
     pub fn is(&self, attribute: Attribute, keyword: Keyword) -> bool {
         self.keyword(attribute) == Some(keyword)
     }
 
-    /// The value of a pair of bare words such as SHARE and NOSHARE.
+    /// Returns the value of a flag, which is written as a bare word such as SHARE or NOSHARE.
     pub fn flag(&self, attribute: Attribute) -> Option<bool> {
         if let Some(Value::Flag(on)) = self.get(attribute) { Some(*on) } else { None }
     }
 
-    /// The value of text.
+    /// Returns the value of a text attribute.
     pub fn text(&self, attribute: Attribute) -> Option<&str> {
         if let Some(Value::Text(text)) = self.get(attribute) { Some(text) } else { None }
     }
 
-    /// The value of a name; blank if none is given.
+    /// Returns the value of a name attribute. The name is blank if it was left empty.
     pub fn name(&self, attribute: Attribute) -> Option<ObjectName> {
         if let Some(Value::Name(name)) = self.get(attribute) { Some(*name) } else { None }
     }
 
-    /// The values of a list.
+    /// Returns the items of a list attribute.
     pub fn list(&self, attribute: Attribute) -> Option<&[Value]> {
         if let Some(Value::List(values)) = self.get(attribute) { Some(values) } else { None }
     }
 
-    /// The texts of a list, or the one text.
+    /// Iterates over the strings of a list attribute, or over the single string of a text attribute.
     pub fn texts(&self, attribute: Attribute) -> impl Iterator<Item = &str> {
         let values =
             self.list(attribute).or(self.get(attribute).map(std::slice::from_ref)).unwrap_or_default();
@@ -107,24 +108,26 @@ impl Attributes {
             .filter_map(|value| if let Value::Text(text) = value { Some(text.as_str()) } else { None })
     }
 
-    /// The value as MQINQ and PCF give it, if it is a number there: words have numbers too.
+    /// Returns the value as MQINQ and PCF report it, if they report it as an integer. Keywords also have
+    /// integer values.
     pub fn number(&self, kind: ObjectKind, attribute: Attribute) -> Option<i32> {
         row(kind, attribute)?.number(self.get(attribute)?)
     }
 
-    /// The value as MQINQ and PCF give it, if it is characters there: padded with blanks to its fixed length.
+    /// Returns the value as MQINQ and PCF report it, if they report it as a string. It is padded with blanks
+    /// to its fixed length.
     pub fn characters(&self, kind: ObjectKind, attribute: Attribute) -> Option<Vec<u8>> {
         row(kind, attribute)?.characters(self.get(attribute)?)
     }
 
-    /// Sets one.
+    /// Sets `attribute`, replacing any previous value.
     pub fn set(&mut self, attribute: Attribute, value: Value) {
         self.set_shared(attribute, Arc::new(value));
     }
 
-    /// Sets one to a value that others have too.
+    /// Sets `attribute` to a value that is shared with other maps.
     pub fn set_shared(&mut self, attribute: Attribute, value: Arc<Value>) {
-        // Records and other objects give them in order.
+        // Fast path: stored records and other objects supply their attributes in order.
         if self.0.last().is_none_or(|(last, _)| *last < attribute) {
             return self.0.push((attribute, value));
         }
@@ -134,29 +137,29 @@ impl Attributes {
         }
     }
 
-    /// Takes over each value of the others.
+    /// Copies every value from `others`, replacing existing values.
     pub fn merge(&mut self, others: &Self) {
         for (attribute, value) in &others.0 {
             self.set_shared(*attribute, Arc::clone(value));
         }
     }
 
-    /// Each with its value.
+    /// Iterates over the attributes and their values in order.
     pub fn iter(&self) -> impl Iterator<Item = (Attribute, &Value)> {
         self.0.iter().map(|(attribute, value)| (*attribute, &**value))
     }
 
-    /// Whether this one is there.
+    /// Returns `true` if `attribute` is present.
     pub fn contains(&self, attribute: Attribute) -> bool {
         self.find(attribute).is_ok()
     }
 
-    /// How many there are.
+    /// Returns the number of attributes.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there are none.
+    /// Returns `true` if the map has no attributes.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

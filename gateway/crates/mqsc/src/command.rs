@@ -1,4 +1,5 @@
-//! What a command says, with every value checked. Whether it can be done is for the queue manager to say.
+//! Parsed commands whose values have been validated. The queue manager decides whether a command can be
+//! executed.
 
 use std::fmt;
 
@@ -14,7 +15,7 @@ use crate::value::Value;
 use crate::verb::Verb;
 use crate::words::Attribute;
 
-/// A command of a script.
+/// A validated MQSC command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
     /// DEFINE
@@ -25,159 +26,163 @@ pub enum Command {
     Delete(Delete),
     /// DISPLAY
     Display(Display),
-    /// CLEAR QLOCAL: takes all messages off it.
+    /// CLEAR QLOCAL: removes all messages from a queue.
     Clear {
-        /// The queue.
+        /// The queue to clear.
         queue: Name,
     },
-    /// MOVE QLOCAL: puts the messages of a queue on another.
+    /// MOVE QLOCAL: moves all messages from one queue to another.
     Move {
-        /// From this queue.
+        /// The source queue.
         from: Name,
-        /// To this one.
+        /// The target queue.
         to: Name,
-        /// Whether the other may have messages already.
+        /// Whether the target queue may already hold messages (TYPE(ADD)).
         add: bool,
     },
     /// START
     Start(Start),
     /// STOP
     Stop(Stop),
-    /// PING QMGR, which is always answered.
+    /// PING QMGR, which always succeeds.
     PingQueueManager,
-    /// PING CHANNEL: so many bytes to the other end and back.
+    /// PING CHANNEL: sends test data to the channel partner, which returns it.
     PingChannel {
-        /// The channel.
+        /// The channel to ping.
         channel: Name,
-        /// Bytes of data.
+        /// The length of the test data in bytes.
         length: i32,
     },
-    /// RESET CHANNEL: the number that its next message has.
+    /// RESET CHANNEL: sets the sequence number of the channel's next message.
     ResetChannel {
-        /// The channel.
+        /// The channel to reset.
         channel: Name,
-        /// The number.
+        /// The new sequence number.
         sequence: i32,
     },
-    /// RESET QSTATS: what was put on and got from queues since it was last asked.
+    /// RESET QSTATS: reports and resets the put and get counts of queues.
     ResetQueueStatistics {
-        /// Which queues.
+        /// The queue names to match.
         pattern: Pattern,
     },
-    /// RESET QMGR TYPE(STATISTICS): what has been counted is written and begins anew.
+    /// RESET QMGR TYPE(STATISTICS): writes the collected statistics and starts a new interval.
     ResetStatistics,
-    /// RESOLVE CHANNEL: what becomes of a batch that is in doubt.
+    /// RESOLVE CHANNEL: commits or backs out a batch that is in doubt.
     ResolveChannel {
-        /// The channel.
+        /// The channel to resolve.
         channel: Name,
-        /// Committed, or backed out.
+        /// `true` to commit the batch, `false` to back it out.
         commit: bool,
     },
-    /// REFRESH SECURITY: users and certificates are read again.
+    /// REFRESH SECURITY: reloads users and certificates.
     RefreshSecurity,
     /// SET CHLAUTH
     SetChannelAuth(SetChannelAuth),
     /// SET AUTHREC, DELETE AUTHREC
     SetAuthority(SetAuthority),
-    /// A command for a part of MQ that is not offered: it is right, and changes nothing.
+    /// A valid command for an unsupported MQ feature. It is accepted and changes nothing.
     NoEffect {
-        /// What it would do.
+        /// The command's verb.
         verb: Verb,
-        /// To what.
+        /// The command's object type.
         noun: &'static str,
     },
-    /// END: nothing behind it is read.
+    /// END: stops reading the script.
     End,
 }
 
-/// DEFINE: what is not among the attributes comes from `like`, else from the default object as it now is.
+/// A DEFINE command. Omitted attributes are copied from `like`, or else from the current default object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Define {
-    /// What to define.
+    /// The kind of object to define.
     pub kind: ObjectKind,
-    /// Its name.
+    /// The object name.
     pub name: Name,
-    /// The object that lends its attributes.
+    /// The object to copy attributes from (LIKE).
     pub like: Option<Name>,
-    /// Whether an object of this name and kind is replaced; its messages stay.
+    /// Whether to replace an existing object of this name and kind. Its messages are kept.
     pub replace: bool,
-    /// What is given.
+    /// The attributes that the command specifies.
     pub attributes: Attributes,
 }
 
-/// ALTER: only what is named changes.
+/// An ALTER command. Only the specified attributes change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Alter {
-    /// What to alter.
+    /// The kind of object to alter.
     pub kind: ObjectKind,
-    /// Its name; blank for the queue manager.
+    /// The object name. Blank for the queue manager.
     pub name: Name,
-    /// Whether it is altered although somebody uses it.
+    /// Whether to alter the object even if it is in use (FORCE).
     pub force: bool,
-    /// What is given.
+    /// The attributes that the command specifies.
     pub attributes: Attributes,
 }
 
-/// DELETE
+/// A DELETE command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Delete {
-    /// What it may be; several, since DELETE CHANNEL does not say the type.
+    /// The kinds that the object may have. There can be several because DELETE CHANNEL does not specify the
+    /// channel type.
     pub kinds: Kinds,
-    /// Its name.
+    /// The object name.
     pub name: Name,
-    /// Whether its messages are deleted with it.
+    /// Whether to delete the queue's messages with it (PURGE).
     pub purge: bool,
-    /// Whether the authority records with just its name stay (AUTHREC(NO)).
+    /// Whether to keep the authority records whose profile is exactly this name (AUTHREC(NO)).
     pub keep_authority: bool,
-    /// Whether it is no failure that there is none (IGNSTATE).
+    /// Whether the command succeeds if the object does not exist (IGNSTATE).
     pub ignore_state: bool,
 }
 
-/// DISPLAY
+/// A DISPLAY command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Display {
-    /// Which kinds of objects.
+    /// The kinds of objects to display.
     pub kinds: Kinds,
-    /// Which names; everything for the queue manager.
+    /// The names to match. For the queue manager, it matches every name.
     pub pattern: Pattern,
-    /// Which attributes.
+    /// The attributes to display.
     pub show: Show,
-    /// Only those with such a value (WHERE).
+    /// The WHERE condition that objects must satisfy.
     pub filter: Option<Filter>,
-    /// Only those that have these values: what stands beside the name in DISPLAY CHSTATUS, CHLAUTH and AUTHREC.
+    /// Attribute values that objects must have. These are the selection parameters of DISPLAY CHSTATUS,
+    /// CHLAUTH and AUTHREC.
     pub select: Vec<(Attribute, Value)>,
-    /// How names of records that may have wildcards themselves are compared with the one that is given.
+    /// How the pattern is compared with record profiles, which may contain wildcards themselves.
     pub matching: Matching,
 }
 
-/// MATCH of DISPLAY CHLAUTH and AUTHREC.
+/// The MATCH parameter of DISPLAY CHLAUTH and DISPLAY AUTHREC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Matching {
-    /// A `*` at the end stands for any end.
+    /// A trailing `*` matches any suffix.
     #[default]
     Generic,
-    /// The profile must be written as the name is, wildcards and all (EXACT).
+    /// The profile must equal the name literally, including any wildcards (EXACT).
     Exact,
-    /// All records that are about such a name (ALL, PROFILE, MEMBERSHIP).
+    /// Matches every record that applies to the name (ALL, PROFILE, MEMBERSHIP).
     All,
-    /// What would become of a connection, and why (RUNCHECK).
+    /// Reports how a connection would be handled, and why (RUNCHECK).
     RunCheck,
 }
 
 impl Display {
-    /// All of some kinds, with what a list of attributes says.
+    /// Creates a DISPLAY command with no filter or selection parameters.
     pub fn of(kinds: Kinds, pattern: Pattern, show: Show) -> Self {
         Self { kinds, pattern, show, filter: None, select: Vec::new(), matching: Matching::default() }
     }
 
-    /// An object with these values as it is shown; none if it is not among those that were asked for.
+    /// Builds the displayed form of an object, reading its attributes through `value`. Returns `None` if the
+    /// filter or the selection parameters exclude it.
     pub fn object(
         &self,
         kind: ObjectKind,
         name: Name,
         value: impl Fn(Attribute) -> Option<Value>,
     ) -> Option<DisplayedObject> {
-        // WHERE(PASSWORD LK 'a*') would tell a password letter by letter.
+        // Secrets cannot be filtered on, because WHERE(PASSWORD LK 'a*') would reveal a password letter by
+        // letter.
         let is_open = |attribute: &Attribute| !row(kind, *attribute).is_some_and(Row::is_secret);
         let of_filter = self.filter.as_ref().and_then(Filter::attribute).filter(is_open).and_then(&value);
         if self.filter.as_ref().is_some_and(|filter| !filter.matches(kind, of_filter.as_ref())) {
@@ -190,7 +195,8 @@ impl Display {
         Some(DisplayedObject { kind, name, attributes: shown.collect() })
     }
 
-    /// The attributes to show of an object of this kind, in the order in which they are printed: that of the filter always.
+    /// Returns the attributes to display for this kind, in print order. The filter's attribute is always
+    /// included.
     pub fn attributes(&self, kind: ObjectKind) -> impl Iterator<Item = Attribute> {
         let filtered = self.filter.as_ref().and_then(Filter::attribute);
         rows(kind).filter(|row| row.allows(Verb::Display)).map(Row::attribute).filter(move |attribute| {
@@ -199,12 +205,12 @@ impl Display {
     }
 }
 
-/// What can be started.
+/// The target of a START or STOP command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Runs {
     /// A channel.
     Channel,
-    /// The channel initiator; its name is that of the initiation queue.
+    /// The channel initiator, which is named after its initiation queue.
     ChannelInitiator,
     /// The command server, which has no name.
     CommandServer,
@@ -214,116 +220,117 @@ pub enum Runs {
     Service,
 }
 
-/// START
+/// A START command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Start {
-    /// What.
+    /// The kind of component to start.
     pub what: Runs,
-    /// Its name.
+    /// The component's name.
     pub name: Name,
-    /// Whether it is no failure that it runs (IGNSTATE).
+    /// Whether the command succeeds if the component is already running (IGNSTATE).
     pub ignore_state: bool,
 }
 
-/// STOP
+/// A STOP command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Stop {
     /// STOP CHANNEL
     Channel(StopChannel),
     /// STOP CHINIT, CMDSERV, LISTENER, SERVICE
     Other {
-        /// What.
+        /// The kind of component to stop.
         what: Runs,
-        /// Its name.
+        /// The component's name.
         name: Name,
-        /// Whether it is no failure that it does not run (IGNSTATE).
+        /// Whether the command succeeds if the component is not running (IGNSTATE).
         ignore_state: bool,
     },
     /// STOP CONN
     Connection {
-        /// Its identifier in hexadecimal, as DISPLAY CONN shows it.
+        /// The connection id in hexadecimal, as shown by DISPLAY CONN.
         connection: String,
     },
 }
 
-/// How fast a channel is stopped.
+/// The MODE parameter of STOP CHANNEL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StopMode {
-    /// After the batch.
+    /// Stop after the current batch.
     Quiesce,
-    /// At once.
+    /// Stop immediately.
     Force,
-    /// At once, and whatever it does.
+    /// Stop immediately, regardless of what the channel is doing.
     Terminate,
 }
 
-/// STOP CHANNEL
+/// A STOP CHANNEL command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StopChannel {
-    /// The channel.
+    /// The channel name.
     pub name: Name,
-    /// How fast.
+    /// How urgently to stop the channel.
     pub mode: StopMode,
-    /// Whether it stays stopped; else it is inactive, and may start again by itself.
+    /// Whether the channel stays stopped. Otherwise it becomes inactive and may restart automatically.
     pub stays_stopped: bool,
-    /// Only to this queue manager.
+    /// Stops only the instances connected to this queue manager (QMNAME).
     pub queue_manager: Option<Name>,
-    /// Only with this partner.
+    /// Stops only the instances with this connection name (CONNAME).
     pub connection: Option<String>,
-    /// Whether it is no failure that it does not run (IGNSTATE).
+    /// Whether the command succeeds if the channel is not running (IGNSTATE).
     pub ignore_state: bool,
 }
 
-/// SET CHLAUTH
+/// A SET CHLAUTH command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SetChannelAuth {
-    /// The type of the record; none for ACTION(REMOVEALL) of all types.
+    /// The record type, or `None` if ACTION(REMOVEALL) applies to all types.
     pub kind: Option<ObjectKind>,
-    /// The channels: a name, which may have `*` in it.
+    /// The channel name, which may contain `*`.
     pub profile: Name,
-    /// What to do with it.
+    /// The change to make to the record.
     pub action: RecordAction,
-    /// What is given.
+    /// The attributes that the command specifies.
     pub attributes: Attributes,
 }
 
-/// What SET CHLAUTH does.
+/// The ACTION parameter of SET CHLAUTH.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RecordAction {
-    /// Adds a record, or addresses and users to one.
+    /// Adds a record, or adds addresses and users to an existing record.
     Add,
-    /// A record is as it is given, whatever it was.
+    /// Creates the record, or overwrites an existing one.
     Replace,
-    /// Removes a record, or addresses and users from one.
+    /// Removes a record, or removes addresses and users from it.
     Remove,
-    /// Removes all records of the profile and type.
+    /// Removes all records with this profile and type.
     RemoveAll,
 }
 
-/// SET AUTHREC, DELETE AUTHREC
+/// A SET AUTHREC or DELETE AUTHREC command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SetAuthority {
-    /// The objects: a name, which may have wildcards in it.
+    /// The object name, which may contain wildcards.
     pub profile: Name,
-    /// Whether the records are deleted.
+    /// `true` for DELETE AUTHREC.
     pub delete: bool,
-    /// Type of the objects, who, and what is added and removed.
+    /// The object type, the principals or groups, and the authorities to add and remove.
     pub attributes: Attributes,
 }
 
-/// The name of an object, checked for the length that its kind allows: 20 for channels, 48 for all others.
+/// An object name, validated against the length limit of its kind: 20 characters for channels, 48 for all
+/// others.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Name(ObjectName);
 
 impl Name {
-    /// No name.
+    /// The blank name.
     pub const BLANK: Self = Self(ObjectName::BLANK);
 
     pub(crate) fn checked(name: ObjectName) -> Self {
         Self(name)
     }
 
-    /// A name of at most so many characters.
+    /// Validates a name of at most `length_max` characters.
     pub(crate) fn new(text: &str, length_max: usize) -> Result<Self, NameError> {
         let text = text.trim_end_matches(' ');
         let name = ObjectName::new(text)?;
@@ -333,17 +340,17 @@ impl Name {
         Ok(Self(name))
     }
 
-    /// The name of an object.
+    /// Returns the name as an object name.
     pub fn object(self) -> ObjectName {
         self.0
     }
 
-    /// The name of a queue.
+    /// Returns the name as a queue name.
     pub fn queue(self) -> QName {
         QName(self.0.0)
     }
 
-    /// The name of a channel.
+    /// Returns the name as a channel name.
     pub fn channel(self) -> ChannelName {
         ChannelName(Chars::cut(&self.0.0.text()))
     }
@@ -379,20 +386,20 @@ impl fmt::Debug for Name {
     }
 }
 
-/// Which names a DISPLAY is about: one, or all that begin with something.
+/// The names that a DISPLAY command selects: one exact name, or all names with a prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Pattern {
-    /// Exactly this one.
+    /// An exact name.
     Specific(Name),
-    /// `NAME*`; for `*` the name is blank.
+    /// A prefix, written `NAME*`. For `*` alone, the prefix is blank.
     Generic(Name),
 }
 
 impl Pattern {
-    /// Every name.
+    /// The pattern that matches every name.
     pub const ALL: Self = Self::Generic(Name::BLANK);
 
-    /// A name, or the beginning of names with `*` behind it.
+    /// Parses a name, or a prefix followed by `*`.
     pub(crate) fn new(text: &str, length_max: usize) -> Result<Self, NameError> {
         match text.strip_suffix('*') {
             Some("") => Ok(Self::ALL),
@@ -401,7 +408,7 @@ impl Pattern {
         }
     }
 
-    /// The same of names that may have wildcards in themselves.
+    /// Like `new`, but for profiles, which may contain wildcards themselves and are not validated.
     pub(crate) fn of_profile(text: &str) -> Self {
         let name = |text: &str| Name(ObjectName(Chars::cut(text)));
         match text.strip_suffix('*') {
@@ -411,7 +418,7 @@ impl Pattern {
         }
     }
 
-    /// Whether it is about this name.
+    /// Returns `true` if `name` matches the pattern.
     pub fn matches(&self, name: Name) -> bool {
         match self {
             Self::Specific(wanted) => *wanted == name,
@@ -429,14 +436,14 @@ impl fmt::Display for Pattern {
     }
 }
 
-/// Which attributes a DISPLAY shows. Name and type are always shown.
+/// The attributes that a DISPLAY command shows. Name and type are always shown.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Show {
-    /// Name and type only: a generic name without a list.
+    /// Only name and type. This is the default for a generic name.
     Identity,
-    /// All there are: ALL, or a specific name without a list.
+    /// Every attribute. Selected by ALL, and the default for a specific name.
     All,
-    /// These, where an object has them.
+    /// The listed attributes, if the object has them.
     Listed(Vec<Attribute>),
 }
 
@@ -451,7 +458,8 @@ impl Show {
 }
 
 impl Command {
-    /// The message when it has been done; none for DISPLAY, whose message comes with each object, and END.
+    /// Returns the message that reports success. Returns `None` for END, and for DISPLAY and RESET QSTATS,
+    /// which print a message with each object.
     pub fn done(&self) -> Option<Amq> {
         Some(match self {
             Self::Define(define) => Amq::created(define.kind),
@@ -486,13 +494,13 @@ impl Command {
         })
     }
 
-    /// The attributes that it sets and that have no effect in this version: they are kept and shown, and a script's
-    /// author should be told.
+    /// Returns the attributes that the command sets but that may have no effect in this version. They are
+    /// stored and displayed, and the user should be warned about them.
     pub fn without_effect(&self) -> Vec<(Attribute, Effect)> {
         self.rows_without_effect().map(|row| (row.attribute(), row.effect())).collect()
     }
 
-    /// The rows of the attributes that [`Command::without_effect`] returns.
+    /// Returns the table rows of the attributes that [`Command::without_effect`] returns.
     pub fn rows_without_effect(&self) -> impl Iterator<Item = &'static Row> {
         let given = match self {
             Self::Define(define) => Some((define.kind, &define.attributes)),
@@ -508,7 +516,7 @@ impl Command {
         rows.filter(|row| row.effect() != Effect::Now)
     }
 
-    /// Whether it has an effect as a whole: its object may belong to a part of MQ that is not offered.
+    /// Returns the effect of the command as a whole. Its object may belong to an unsupported MQ feature.
     pub fn effect(&self) -> Effect {
         let kind = match self {
             Self::NoEffect { .. } => return Effect::Never,
@@ -522,7 +530,7 @@ impl Command {
     }
 }
 
-/// Kinds that are checked, kept and shown, and that is all.
+/// The kinds that are validated, stored and displayed, but have no effect.
 const NOT_OFFERED: Kinds = Kinds::of(&[
     ObjectKind::ClientConnection,
     ObjectKind::ClusterReceiver,

@@ -1,4 +1,4 @@
-//! What can be wrong with a command before anybody tries to carry it out.
+//! Errors that are detected in a command before it is executed.
 
 use std::sync::Arc;
 
@@ -12,19 +12,19 @@ use crate::source::Place;
 use crate::value::ValueError;
 use crate::verb::{Noun, Verb};
 
-/// A mistake in a script, with its place.
+/// An error in a script, with its position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{file}:{place}: {}: {mistake}", mistake.amq())]
 pub struct SyntaxError {
-    /// The script.
+    /// The file name of the script.
     pub file: Arc<str>,
-    /// Where the word at fault stands.
+    /// The position of the offending word.
     pub place: Place,
-    /// What is wrong.
+    /// The kind of error.
     pub mistake: Mistake,
 }
 
-/// What is wrong.
+/// The kind of a [`SyntaxError`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the sentences say what the fields are")]
 pub enum Mistake {
@@ -82,7 +82,8 @@ pub enum Mistake {
     TooLong { max: usize },
 }
 
-/// Quotes a first word, unless it may be a password or token from a file that is not a script.
+/// Quotes the first word of a command, unless it could be a password or token from a file that is not a
+/// script.
 fn unless_secret(word: &str) -> String {
     let is_keyword_like = word.len() <= 12 && !word.contains(|c: char| c.is_ascii_digit());
     if is_keyword_like { format!("{word:?}") } else { "the first word".to_owned() }
@@ -98,14 +99,14 @@ fn name_hint(name: &str) -> String {
     }
 }
 
-/// What to say of a word that begins a comment elsewhere.
+/// Returns a hint if `word` starts with another language's comment marker.
 fn comment_hint(word: &str) -> &'static str {
     let elsewhere = ["--", "#", "//", "/*"].iter().any(|sign| word.starts_with(sign));
     if elsewhere { "; comments begin with *" } else { "" }
 }
 
 impl Mistake {
-    /// The number of its message.
+    /// Returns the AMQ message for this error.
     pub fn amq(&self) -> Amq {
         match self {
             Self::Name { .. } | Self::Generic { .. } => Amq::NAME,
@@ -122,7 +123,7 @@ impl Mistake {
         }
     }
 
-    /// The word at fault.
+    /// Returns the offending word.
     pub fn word(&self) -> &str {
         match self {
             Self::Verb { word }
@@ -149,7 +150,7 @@ impl Mistake {
         }
     }
 
-    /// The value at fault, where the word is right.
+    /// Returns the offending value, if the keyword itself is valid.
     pub fn value(&self) -> Option<&str> {
         match self {
             Self::BareWord { value, .. } => Some(value),

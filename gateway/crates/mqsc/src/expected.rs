@@ -1,12 +1,12 @@
-//! What could have stood where an unknown word stands.
+//! Suggestions for error messages about unknown words.
 
 use crate::kind::Kinds;
 use crate::table::{Row, rows};
 use crate::verb::Verb;
 
-/// The word that was probably meant, or else all of them.
+/// Returns a hint that suggests the closest of `words`, or lists them all if none is close.
 pub(crate) fn one_of(unknown: &str, words: &[&str]) -> String {
-    // No word is longer, and the distance costs by the letter.
+    // Truncate the input: no keyword is longer, and the cost of the edit distance grows with length.
     let unknown: String = unknown.chars().take(16).collect::<String>().to_ascii_uppercase();
     let nearest = words.iter().map(|word| (strsim::osa_distance(&unknown, word), word)).min();
     match nearest {
@@ -16,7 +16,7 @@ pub(crate) fn one_of(unknown: &str, words: &[&str]) -> String {
     }
 }
 
-/// The parameters of a command.
+/// Returns the parameter keywords that a command accepts, sorted.
 pub(crate) fn parameters(verb: Verb, noun: &str, kinds: Kinds) -> Vec<&'static str> {
     let options: &[&str] = match (verb, noun) {
         (Verb::Define, _) => &["LIKE", "NOREPLACE", "REPLACE"],

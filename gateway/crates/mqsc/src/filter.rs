@@ -1,4 +1,4 @@
-//! WHERE: which objects a DISPLAY is about, by the value of one attribute.
+//! The WHERE clause of DISPLAY, which selects objects by the value of one attribute.
 
 use std::cmp::Ordering;
 
@@ -7,21 +7,21 @@ use crate::table::{Row, ValueType, row};
 use crate::value::Value;
 use crate::words::{Attribute, Keyword};
 
-/// What is compared with what.
+/// A WHERE condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Filter {
-    /// What of the object.
+    /// The property to compare.
     pub subject: Subject,
-    /// How.
+    /// The comparison operator.
     pub operator: Operator,
-    /// With what.
+    /// The value to compare with.
     pub operand: Operand,
 }
 
-/// What of an object a filter looks at.
+/// The property of an object that a filter tests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Subject {
-    /// The type of a queue or channel: TYPE, CHLTYPE.
+    /// The type of a queue or channel (TYPE, CHLTYPE).
     Type,
     /// An attribute.
     Attribute(Attribute),
@@ -29,74 +29,74 @@ pub enum Subject {
 
 macro_rules! operators {
     ($($(#[$meta:meta])* $operator:ident = $word:literal, $number:literal;)+) => {
-        /// How a filter compares.
+        /// A comparison operator in a WHERE clause.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Operator {
             $($(#[$meta])* $operator),+
         }
 
         impl Operator {
-            /// The operator with this spelling, upper case.
+            /// Parses an upper-case operator keyword.
             pub fn from_word(word: &str) -> Option<Self> {
                 match word { $($word => Some(Self::$operator),)+ _ => None }
             }
 
-            /// The operator with this number in PCF.
+            /// Returns the operator with this PCF number.
             pub fn from_number(number: i32) -> Option<Self> {
                 match number { $($number => Some(Self::$operator),)+ _ => None }
             }
 
-            /// All of them, for people.
+            /// All operator keywords, for error messages.
             pub(crate) const WORDS: &'static [&'static str] = &[$($word),+];
         }
     };
 }
 
 operators! {
-    /// Less.
+    /// Less than.
     Less = "LT", 1;
-    /// Greater.
+    /// Greater than.
     Greater = "GT", 4;
-    /// The same.
+    /// Equal to.
     Equal = "EQ", 2;
-    /// Not the same.
+    /// Not equal to.
     NotEqual = "NE", 5;
-    /// Not greater.
+    /// Less than or equal to.
     NotGreater = "LE", 3;
-    /// Not less.
+    /// Greater than or equal to.
     NotLess = "GE", 6;
-    /// Like a generic name.
+    /// Matches a generic name.
     Like = "LK", 18;
-    /// Not like it.
+    /// Does not match a generic name.
     NotLike = "NL", 21;
-    /// A list has the item.
+    /// The list contains the item.
     Contains = "CT", 10;
-    /// A list does not have it.
+    /// The list does not contain the item.
     Excludes = "EX", 13;
-    /// A list has an item like it.
+    /// The list contains an item that matches a generic name.
     ContainsGeneric = "CTG", 26;
-    /// A list has no item like it.
+    /// The list contains no item that matches a generic name.
     ExcludesGeneric = "EXG", 29;
 }
 
 impl Operator {
-    /// Whether it compares with a generic name.
+    /// Returns `true` if the operand is a generic name.
     pub(crate) fn is_generic(self) -> bool {
         matches!(self, Self::Like | Self::NotLike | Self::ContainsGeneric | Self::ExcludesGeneric)
     }
 }
 
-/// What the value is compared with.
+/// The value that a filter compares with.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Operand {
     /// A number.
     Number(i32),
-    /// Text, or the word of a value; generic with `*` at its end where the operator says so.
+    /// A string or keyword. For a generic operator, a trailing `*` matches any suffix.
     Text(String),
 }
 
 impl Filter {
-    /// The filter of three words for objects of these kinds; else the word at fault.
+    /// Builds a filter for `kinds` from the three words of a WHERE clause. The error is the offending word.
     pub fn new(kinds: Kinds, word: &str, operator: &str, operand: &str) -> Result<Self, String> {
         let is_type = |kind: ObjectKind| kind.type_words().is_some_and(|(known, _)| known == word);
         let attribute =
@@ -115,12 +115,13 @@ impl Filter {
         Ok(Self { subject, operator, operand })
     }
 
-    /// The attribute that is always shown with it.
+    /// Returns the attribute that the filter tests. It is always displayed.
     pub fn attribute(&self) -> Option<Attribute> {
         if let Subject::Attribute(attribute) = self.subject { Some(attribute) } else { None }
     }
 
-    /// Whether an object is one of those. One without the attribute is not.
+    /// Returns `true` if an object with this value passes the filter. An object without the attribute never
+    /// passes.
     pub fn matches(&self, kind: ObjectKind, value: Option<&Value>) -> bool {
         match self.subject {
             Subject::Type => kind.type_words().is_some_and(|(_, word)| self.compares(word)),
@@ -182,7 +183,7 @@ impl Filter {
     }
 }
 
-/// What the text is that values of the attribute are compared with; none if it cannot be one of them.
+/// Converts `text` to an operand for the row's attribute. Returns `None` if it is not a possible value.
 fn operand_for(row: &Row, text: &str) -> Option<Operand> {
     let values = if let ValueType::List { of, .. } = row.values() { *of } else { row.values() };
     let is_word = |words: &[(Keyword, i32)]| words.iter().any(|(keyword, _)| keyword.word() == text);

@@ -1,19 +1,19 @@
-//! The kinds of objects and sets of them. What attributes a kind has is in `table`.
+//! Object kinds and sets of kinds. The attributes of each kind are defined in `table`.
 
 use std::fmt;
 
 use crate::words::Keyword;
 
-/// Whose names must differ: objects in one space cannot share a name.
+/// An object namespace. Objects in the same namespace cannot share a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Space {
-    /// The queue manager, which is alone.
+    /// The queue manager, of which there is only one.
     QueueManager,
     /// Queues of all types.
     Queue,
-    /// Channels of all types but one.
+    /// Channels of all types except client-connection.
     Channel,
-    /// Client-connection channels, which have the name of a server-connection channel somewhere.
+    /// Client-connection channels, which share their name with a server-connection channel.
     ClientChannel,
     /// Processes.
     Process,
@@ -31,15 +31,15 @@ pub enum Space {
     Subscription,
     /// Communication information for multicast.
     CommInfo,
-    /// Channel authentication records, which are found by more than a name.
+    /// Channel authentication records, whose key is more than a name.
     ChannelAuth,
     /// Authority records.
     Authority,
-    /// What is shown of things that are at work.
+    /// Runtime status, which can only be displayed.
     Status,
 }
 
-/// What is known about a kind.
+/// The static properties of an object kind.
 struct Facts {
     kind: ObjectKind,
     space: Space,
@@ -56,13 +56,13 @@ macro_rules! kinds {
         $(#[$meta:meta])*
         $kind:ident: $space:ident, $noun:literal, $name_word:literal, $type_words:expr, $number:expr, $default:expr, $text:literal;
     )+) => {
-        /// What an object is.
+        /// The kind of an object.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum ObjectKind {
             $($(#[$meta])* $kind),+
         }
 
-        /// In the order of the variants.
+        /// The properties of each kind, in the order of the `ObjectKind` variants.
         static FACTS: &[Facts] = &[$(Facts {
             kind: ObjectKind::$kind,
             space: Space::$space,
@@ -93,7 +93,7 @@ const fn auth(word: &'static str) -> Option<(&'static str, &'static str)> {
     Some(("AUTHTYPE", word))
 }
 
-// Numbers of types: MQQT, MQCHT, MQAIT, MQCAUT; of what is at work the types of PCF.
+// The type numbers are MQQT, MQCHT, MQAIT and MQCAUT values. Status kinds use PCF's type values.
 kinds! {
     /// The queue manager itself.
     QueueManager: QueueManager, "QMGR", "QMNAME", None, None, None, "queue manager";
@@ -163,13 +163,13 @@ kinds! {
     AuthorityRecord: Authority, "AUTHREC", "PROFILE", None, None, None, "authority record";
     /// ENTAUTH
     EntityAuthority: Status, "ENTAUTH", "OBJNAME", None, None, None, "authority of somebody";
-    /// What DISPLAY CHLAUTH MATCH(RUNCHECK) ends with.
+    /// The result of DISPLAY CHLAUTH MATCH(RUNCHECK).
     ChannelCheck: Status, "CHLAUTH", "CHLAUTH", None, None, None, "outcome of a connection";
     /// QSTATUS TYPE(QUEUE)
     QueueStatus: Status, "QSTATUS", "QUEUE", queue("QUEUE"), Some(1105), None, "status of a queue";
     /// QSTATUS TYPE(HANDLE)
     QueueHandle: Status, "QSTATUS", "QUEUE", queue("HANDLE"), Some(1104), None, "handle of a queue";
-    /// What RESET QSTATS answers.
+    /// The result of RESET QSTATS.
     QueueStatistics: Status, "QSTATS", "QUEUE", None, None, None, "statistics of a queue";
     /// CONN TYPE(CONN)
     Connection: Status, "CONN", "CONN", queue("CONN"), Some(1111), None, "connection";
@@ -192,47 +192,48 @@ impl ObjectKind {
         facts
     }
 
-    /// Whose names it must not share.
+    /// Returns the namespace that objects of this kind belong to.
     pub fn space(self) -> Space {
         self.facts().space
     }
 
-    /// The noun that defines it.
+    /// Returns the MQSC noun for this kind, such as QLOCAL.
     pub fn noun(self) -> &'static str {
         self.facts().noun
     }
 
-    /// The word before the name when it is displayed.
+    /// Returns the keyword that labels the object's name in DISPLAY output.
     pub fn name_word(self) -> &'static str {
         self.facts().name_word
     }
 
-    /// The word and value that say the type when it is displayed, such as TYPE(QLOCAL).
+    /// Returns the keyword and value that show the type in DISPLAY output, such as TYPE(QLOCAL).
     pub fn type_words(self) -> Option<(&'static str, &'static str)> {
         self.facts().type_words
     }
 
-    /// The number of the type in MQINQ and PCF.
+    /// Returns the type number used by MQINQ and PCF.
     pub fn type_number(self) -> Option<i32> {
         self.facts().type_number
     }
 
-    /// The object that lends its attributes to a DEFINE without LIKE.
+    /// Returns the name of the object that a DEFINE without LIKE copies its attributes from.
     pub fn default_object(self) -> Option<&'static str> {
         self.facts().default_object
     }
 
-    /// Whether it is made by DEFINE: not the queue manager, records and statuses.
+    /// Returns `true` if DEFINE creates objects of this kind. It does not create the queue manager, records
+    /// or statuses.
     pub fn is_defined(self) -> bool {
         !matches!(self.space(), Space::QueueManager | Space::ChannelAuth | Space::Authority | Space::Status)
     }
 
-    /// Whether it is a queue of any type. All queues share one name space.
+    /// Returns `true` for every queue type. All queues share one namespace.
     pub const fn is_queue(self) -> bool {
         Kinds::QUEUES.contains(self)
     }
 
-    /// Whether it is a channel of any type.
+    /// Returns `true` for every channel type.
     pub const fn is_channel(self) -> bool {
         Kinds::CHANNELS.contains(self)
     }
@@ -244,12 +245,12 @@ impl fmt::Display for ObjectKind {
     }
 }
 
-/// A set of kinds: what a noun covers, or which objects have an attribute.
+/// A set of kinds, such as those that a noun covers or those that have a given attribute.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Kinds(u64);
 
 impl Kinds {
-    /// No kind.
+    /// The empty set.
     pub const NONE: Self = Self(0);
     /// The queue manager.
     pub const QUEUE_MANAGER: Self = Self::of(&[ObjectKind::QueueManager]);
@@ -273,7 +274,7 @@ impl Kinds {
         ObjectKind::TelemetryChannel,
         ObjectKind::AmqpChannel,
     ]);
-    /// All authentication information.
+    /// All authentication information objects.
     pub const AUTH_INFOS: Self =
         Self::of(&[ObjectKind::CrlLdap, ObjectKind::Ocsp, ObjectKind::IdpwOs, ObjectKind::IdpwLdap]);
 
@@ -287,7 +288,7 @@ impl Kinds {
         ObjectKind::QueueManagerMap,
     ]);
 
-    /// The set of these kinds.
+    /// Creates a set from a list of kinds.
     pub const fn of(kinds: &[ObjectKind]) -> Self {
         let (mut bits, mut at) = (0, 0);
         while at < kinds.len() {
@@ -297,43 +298,43 @@ impl Kinds {
         Self(bits)
     }
 
-    /// Those in this set and those in the other.
+    /// Returns the union of the two sets.
     pub const fn and(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
-    /// Those in this set that are not in the other.
+    /// Returns the kinds in this set that are not in `other`.
     pub const fn without(self, other: Self) -> Self {
         Self(self.0 & !other.0)
     }
 
-    /// Whether the kind is in it.
+    /// Returns `true` if the set contains `kind`.
     pub const fn contains(self, kind: ObjectKind) -> bool {
         self.0 & (1 << kind as u32) != 0
     }
 
-    /// Whether nothing is in it.
+    /// Returns `true` if the set is empty.
     pub const fn is_empty(self) -> bool {
         self.0 == 0
     }
 
-    /// The kinds, in the order of [`ObjectKind::ALL`].
+    /// Iterates over the kinds in the order of [`ObjectKind::ALL`].
     pub fn iter(self) -> impl Iterator<Item = ObjectKind> {
         ObjectKind::ALL.iter().copied().filter(move |kind| self.contains(*kind))
     }
 
-    /// The only kind in it.
+    /// Returns the kind if the set has exactly one.
     pub fn single(self) -> Option<ObjectKind> {
         let mut kinds = self.iter();
         kinds.next().filter(|_| kinds.next().is_none())
     }
 
-    /// The kind in it that has this word for its type, such as SVRCONN of the channels.
+    /// Returns the kind in this set with the given type keyword, such as SVRCONN among the channels.
     pub fn of_type(self, word: &str) -> Option<ObjectKind> {
         self.iter().find(|kind| kind.type_words().is_some_and(|(_, known)| known == word))
     }
 
-    /// The words of the types in it, for people.
+    /// Returns the set's type keywords as a comma-separated list for error messages.
     pub(crate) fn type_list(self) -> String {
         let words: Vec<_> = self.iter().filter_map(|kind| Some(kind.type_words()?.1)).collect();
         words.join(", ")
@@ -346,7 +347,7 @@ impl fmt::Debug for Kinds {
     }
 }
 
-/// A type of queue in `DISPLAY QUEUE(x) TYPE(..)`.
+/// Parses the queue type in `DISPLAY QUEUE(x) TYPE(..)`.
 pub(crate) fn queue_type(word: &str) -> Option<Kinds> {
     if word == Keyword::ALL.word() {
         return Some(Kinds::QUEUES);

@@ -1,12 +1,12 @@
-//! The MQSC command language: parse, resolve against attribute tables, print.
+//! The MQSC command language: parsing, validation against the attribute tables, and printing.
 //!
-//! A script goes through three stages that know as little as they can: `source` joins lines to commands, `parse`
-//! knows words, quotation marks and parentheses, `resolve` knows the tables. What comes out, [`Command`], holds only
-//! values that fit; what an object *is*, and whether it exists, is for the queue manager to say. Its answer, an
-//! [`Outcome`], is printed here as runmqsc prints it.
+//! A script passes through three loosely coupled stages. `source` joins lines into commands, `parse` splits a
+//! command into words, quoted strings and parenthesized values, and `resolve` checks them against the tables.
+//! The resulting [`Command`] holds only valid values. The queue manager decides what an object means and
+//! whether it exists. Its response, an [`Outcome`], is printed here in runmqsc's format.
 //!
-//! A new attribute is a row in `table/`, a new object a kind with its rows and a noun, a new verb a line in `verb.rs`
-//! and a variant of [`Command`].
+//! To add an attribute, add a row in `table/`. To add an object type, add a kind, its rows and a noun. To add
+//! a verb, add a line in `verb.rs` and a variant of [`Command`].
 
 mod address;
 mod amq;

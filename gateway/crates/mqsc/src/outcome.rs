@@ -1,4 +1,4 @@
-//! What the queue manager answers to a command.
+//! The result of executing a command.
 
 use mq_wire::Reason;
 
@@ -8,27 +8,27 @@ use crate::kind::{Kinds, ObjectKind};
 use crate::value::Value;
 use crate::words::Attribute;
 
-/// What the queue manager answers to a command.
+/// The queue manager's response to a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// It has been done.
+    /// The command succeeded.
     Done {
-        /// The message that says so.
+        /// The success message.
         message: Amq,
     },
-    /// The objects that were asked for; at least one.
+    /// The objects that a DISPLAY found. There is at least one.
     Displayed(Vec<DisplayedObject>),
-    /// Nothing was changed.
+    /// The command failed and changed nothing.
     Failed(Refusal),
 }
 
 impl Outcome {
-    /// The command has been done.
+    /// Returns the outcome that reports the success of `command`.
     pub fn done(command: &Command) -> Self {
         command.done().map_or_else(|| Self::Displayed(Vec::new()), |message| Self::Done { message })
     }
 
-    /// What a DISPLAY found.
+    /// Returns the outcome of a DISPLAY, which fails if `objects` is empty.
     pub fn displayed(objects: Vec<DisplayedObject>, kinds: Kinds, pattern: Pattern) -> Self {
         if objects.is_empty() {
             return Self::Failed(Refusal::NoneFound { kinds, pattern });
@@ -37,90 +37,92 @@ impl Outcome {
     }
 }
 
-/// An object with the attributes that were asked for, in the order of [`Display::attributes`](crate::Display::attributes).
+/// An object with its requested attributes, in the order of
+/// [`Display::attributes`](crate::Display::attributes).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DisplayedObject {
-    /// What it is.
+    /// The object kind.
     pub kind: ObjectKind,
-    /// Its name.
+    /// The object name.
     pub name: Name,
-    /// What to show beside name and type.
+    /// The attributes to show after name and type.
     pub attributes: Vec<(Attribute, Value)>,
 }
 
-/// Why a command was not done.
+/// The reason why the queue manager rejected a command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// There is no such object, or it is of another kind than the command says.
+    /// The object does not exist, or has a different kind than the command specifies.
     #[error("the {kind} {name} does not exist")]
     NotFound {
-        /// The kind that was wanted.
+        /// The requested kind.
         kind: ObjectKind,
-        /// The name: of the object, or of the one named by LIKE.
+        /// The name of the object, or the name given in LIKE.
         name: Name,
     },
     /// A DISPLAY found nothing.
     #[error("no {} matches {pattern}", kinds.single().map_or_else(|| "object".to_owned(), |kind| kind.to_string()))]
     NoneFound {
-        /// What was asked for.
+        /// The requested kinds.
         kinds: Kinds,
         /// The name or generic name.
         pattern: Pattern,
     },
-    /// There is one of this name already.
+    /// An object with this name already exists.
     #[error("{name} already exists; use REPLACE to replace an object of the same type")]
     Exists {
-        /// The kind that was to be defined.
+        /// The kind that the command tried to define.
         kind: ObjectKind,
-        /// The name.
+        /// The object name.
         name: Name,
     },
-    /// Somebody uses it.
+    /// The object is in use.
     #[error("{name} is in use")]
     InUse {
-        /// The name.
+        /// The object name.
         name: Name,
     },
-    /// A queue with messages.
+    /// The queue still holds messages.
     #[error("the queue {name} holds messages; use PURGE to delete them with it")]
     NotEmpty {
-        /// The name.
+        /// The queue name.
         name: Name,
     },
-    /// An attribute that does not go with the others or with the state of the object.
+    /// An attribute conflicts with other attributes or with the object's state.
     #[error("{attribute} of {name}: {why}")]
     Attribute {
-        /// The name.
+        /// The object name.
         name: Name,
-        /// The attribute at fault.
+        /// The offending attribute.
         attribute: Attribute,
-        /// What is wrong.
+        /// A description of the conflict.
         why: String,
     },
-    /// An attribute that an object of this kind must have.
+    /// A required attribute is missing.
     #[error("{attribute} of {name} is missing: a {kind} needs it")]
     Missing {
-        /// The kind.
+        /// The object kind.
         kind: ObjectKind,
-        /// The name.
+        /// The object name.
         name: Name,
-        /// The attribute.
+        /// The missing attribute.
         attribute: Attribute,
     },
-    /// It runs already, or does not run.
+    /// The object's state does not allow the command, for example because it is already running or already
+    /// stopped.
     #[error("{name}: {why}")]
     State {
-        /// The name.
+        /// The object name.
         name: Name,
-        /// The message that says so.
+        /// The AMQ message to report.
         message: Amq,
-        /// The same in words.
+        /// A description of the state.
         why: String,
     },
-    /// Anything else, with the reason code.
+    /// Any other failure, identified by a reason code.
     #[error("{name}: reason {reason}")]
     Reason {
-        /// The name.
+        /// The object name.
         name: Name,
         /// The reason code.
         reason: Reason,
@@ -128,15 +130,15 @@ pub enum Refusal {
     /// LIKE names an object of another type.
     #[error("{name} is not a {kind}; LIKE needs an object of the same type")]
     Unlike {
-        /// What is being defined.
+        /// The kind being defined.
         kind: ObjectKind,
-        /// What LIKE names.
+        /// The name given in LIKE.
         name: Name,
     },
 }
 
 impl Refusal {
-    /// The number of its message.
+    /// Returns the AMQ message for this error.
     pub fn amq(&self) -> Amq {
         match self {
             Self::NotFound { kind, .. } => Amq::not_found(*kind),

@@ -1,41 +1,41 @@
-//! From the text of a command to its words: keywords, values between parentheses, quotation marks. What the words
-//! mean is for `resolve`.
+//! Splits a command into keywords and their parenthesized, optionally quoted values. `resolve` interprets
+//! them.
 
 use crate::error::Mistake;
 
-/// A word, or the text between quotation marks.
+/// An unquoted word or a quoted string.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Word {
-    /// As it is written, without the quotation marks.
+    /// The text as written, without the quotation marks.
     pub(crate) text: String,
-    /// Whether it stood between quotation marks.
+    /// Whether the text was quoted.
     pub(crate) quoted: bool,
-    /// Where it begins in the command, in bytes.
+    /// The byte offset of the word in the command.
     pub(crate) offset: usize,
 }
 
 impl Word {
-    /// What it stands for: upper case unless it is quoted.
+    /// Returns the text, converted to upper case unless it was quoted.
     pub(crate) fn value(&self) -> String {
         if self.quoted { self.text.clone() } else { self.text.to_ascii_uppercase() }
     }
 }
 
-/// A keyword, with or without values.
+/// A keyword with optional values.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Parameter {
-    /// The keyword.
     pub(crate) keyword: Word,
-    /// What stands between its parentheses: `()` has no word, `( )` has a blank one.
+    /// The values in parentheses, or `None` without parentheses. `()` has no value, and `( )` has one blank
+    /// value.
     pub(crate) values: Option<Vec<Word>>,
-    /// The same as it is written.
+    /// The unparsed text between the parentheses.
     pub(crate) raw: String,
 }
 
-/// Something wrong, and where in the command.
+/// An error with its byte offset in the command.
 pub(crate) type At = (usize, Mistake);
 
-/// The parameters of a command; verb and noun are the first two.
+/// Splits a command into parameters. The first two are the verb and the noun.
 pub(crate) fn parse(command: &str) -> Result<Vec<Parameter>, At> {
     let mut scanner = Scanner { text: command, at: 0 };
     let mut parameters = Vec::new();
@@ -72,7 +72,7 @@ impl<'a> Scanner<'a> {
         self.rest().chars().next()
     }
 
-    /// Passes over blanks and commas; says how many bytes that were.
+    /// Skips blanks and commas, and returns the number of bytes skipped.
     fn skip_separators(&mut self) -> usize {
         self.take_while(is_separator).len()
     }
@@ -99,7 +99,7 @@ impl<'a> Scanner<'a> {
         let behind = self.at;
         self.take_while(char::is_whitespace);
         if self.peek() != Some('(') {
-            // The blanks separate the next parameter.
+            // No values follow. Leave the blanks as the separator before the next parameter.
             self.at = behind;
             return Ok(Parameter { keyword, values: None, raw: String::new() });
         }
@@ -110,7 +110,7 @@ impl<'a> Scanner<'a> {
         Ok(Parameter { keyword, values: Some(values), raw })
     }
 
-    /// The values up to and with the closing parenthesis.
+    /// Parses values up to and including the closing parenthesis.
     fn values(&mut self, keyword: &Word) -> Result<Vec<Word>, At> {
         let begin = self.at;
         let mut values: Vec<Word> = Vec::new();
@@ -131,7 +131,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// Text between quotation marks; two of them in a row are one in the text.
+    /// Parses a quoted string. A doubled quotation mark represents a literal one.
     fn quoted(&mut self, keyword: &Word) -> Result<Word, At> {
         let wrong = || (keyword.offset, Mistake::Quotes { word: keyword.text.clone() });
         let offset = self.at;
@@ -151,8 +151,8 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// A word; parentheses within it must be in pairs, as in `CONNAME(host(1414))`, which MQ refuses and many scripts
-    /// have.
+    /// Parses an unquoted word. It may contain balanced parentheses, as in `CONNAME(host(1414))`. IBM MQ
+    /// rejects this, but many scripts use it.
     fn unquoted(&mut self, keyword: &Word) -> Result<Word, At> {
         let offset = self.at;
         let mut depth = 0_u32;
@@ -166,7 +166,7 @@ impl<'a> Scanner<'a> {
                 _ => {}
             }
         }
-        // The end, which the caller finds before the closing parenthesis.
+        // End of input. The caller reports the missing closing parenthesis.
         Ok(self.word(offset, self.rest().len()))
     }
 
@@ -176,7 +176,8 @@ impl<'a> Scanner<'a> {
     }
 }
 
-/// A closing parenthesis is missing: blamed is the value that looks like a parameter of its own, else the keyword.
+/// Builds the error for a missing closing parenthesis. It points at a value that looks like the next
+/// parameter, or else at the keyword.
 fn unclosed(keyword: &Word, values: &[Word]) -> At {
     let inner = values.iter().skip(1).find(|value| !value.quoted && value.text.contains('('));
     let word = inner.unwrap_or(keyword);
@@ -190,7 +191,7 @@ mod tests {
 
     use super::*;
 
-    /// Keywords as they are; values in brackets, quoted ones with quotation marks.
+    /// Renders the parse result with values in square brackets, keeping their quotation marks.
     fn shown(command: &str) -> String {
         match parse(command) {
             Err((at, mistake)) => format!("{at}: {}", mistake.word()),

@@ -1,20 +1,22 @@
-//! Commands as messages (PCF; the IBM MQ reference, "Definitions of the Programmable Command Formats"): what
-//! one says is the same [`Command`] as in MQSC, and what becomes of it is told in answers.
+//! PCF commands and responses (IBM MQ reference, "Definitions of the Programmable Command Formats").
 //!
-//! The ids of attributes are those of the table; beside them a command has a few parameters of its own, which stand in `family`
-//! (the commands about one kind of object) and `act` (all others). Required parameters come first and in order, as the reference
-//! says; what does not belong to a command is an error.
+//! A PCF message is parsed into the same [`Command`] as MQSC text, and its outcome is encoded as response
+//! messages.
 //!
-//! # Answers
+//! Attribute ids come from the attribute table. A command's other parameters are defined in `family`
+//! (commands for one kind of object) and `act` (all other commands). Required parameters must be first and in
+//! the order that the reference gives. A parameter that does not belong to the command is an error.
 //!
-//! | outcome | messages |
+//! # Responses
+//!
+//! | Outcome | Messages |
 //! |---|---|
-//! | done | one, without parameters |
-//! | found | one an object: name, type, and the attributes that were asked for. Of a command for names one with the list |
-//! | not done | one with the reason, and MQIACF_PARAMETER_ID or MQIACF_SELECTOR where one is at fault; then [`Reason::CCF_COMMAND_FAILED`] |
-//! | ESCAPE | what runmqsc prints, with the completion code of the command |
+//! | Success | One, without parameters |
+//! | Objects found | One for each object, with its name, type and requested attributes. A names inquiry gets one with the list |
+//! | Failure | One with the reason, plus MQIACF_PARAMETER_ID or MQIACF_SELECTOR if a parameter or attribute caused it; then [`Reason::CCF_COMMAND_FAILED`] |
+//! | ESCAPE | The runmqsc output, with the command's completion code |
 //!
-//! They are numbered from 1, and the last one says that it is.
+//! Responses are numbered from 1, and the last one is flagged as last.
 
 mod act;
 mod answer;
@@ -40,13 +42,14 @@ use crate::kind::{Kinds, ObjectKind};
 use crate::script::read_command;
 use crate::verb::Verb;
 
-/// What is wrong with a command, as it is answered.
+/// An error in a PCF command, as reported in the response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("reason {reason}{}", about.map(|(id, value)| format!(", {id} {value}")).unwrap_or_default())]
 pub struct Wrong {
-    /// One of MQRCCF, or MQRC where that is what MQ says.
+    /// An MQRCCF reason code, or an MQRC code where IBM MQ uses one.
     pub reason: Reason,
-    /// What is at fault: MQIACF_PARAMETER_ID with the id of a parameter, or MQIACF_SELECTOR with that of an attribute.
+    /// The cause of the error: MQIACF_PARAMETER_ID with a parameter id, or MQIACF_SELECTOR with an attribute
+    /// id.
     pub about: Option<(ParameterId, i32)>,
 }
 
@@ -60,7 +63,8 @@ impl Wrong {
     }
 }
 
-/// The command that a message is, and the answers that it will have; or the answers, if it is none.
+/// Parses a PCF message into a command and a builder for its responses. If the message is invalid, returns
+/// the error responses to send.
 pub fn read(message: &Message) -> Result<(Command, Answers), Vec<Message>> {
     let id = message.header.command;
     if id == CommandId::ESCAPE {
@@ -69,7 +73,8 @@ pub fn read(message: &Message) -> Result<(Command, Answers), Vec<Message>> {
     command(message).map_err(|wrong| Answers::new(id, Form::Objects).refused(wrong))
 }
 
-/// The answers to bytes that are no command. Whoever sent them hears the command's number, if there is one.
+/// Returns the error responses for bytes that are not a valid PCF message. They echo the command id if it can
+/// be read.
 pub fn unreadable(bytes: &[u8], order: ByteOrder, error: &PcfError) -> Vec<Message> {
     let number = bytes.get(12..16).and_then(|number| number.try_into().ok()).map(|number| match order {
         ByteOrder::Big => i32::from_be_bytes(number),
@@ -148,7 +153,7 @@ fn delete(family: &Family, arguments: &mut Arguments<'_>) -> Result<Command, Wro
     Ok(Command::Delete(Delete { kinds, name, purge, keep_authority, ignore_state }))
 }
 
-/// All that is left, as attributes.
+/// Parses all remaining parameters as attributes.
 fn attributes(verb: Verb, kind: ObjectKind, arguments: &mut Arguments<'_>) -> Result<Attributes, Wrong> {
     arguments.rest().map(|parameter| value::attribute(verb, kind, parameter)).collect()
 }
@@ -156,7 +161,7 @@ fn attributes(verb: Verb, kind: ObjectKind, arguments: &mut Arguments<'_>) -> Re
 /// MQET_MQSC
 const MQSC: i32 = 1;
 
-/// ESCAPE: a command of MQSC as text.
+/// Parses an ESCAPE command, which carries MQSC text.
 fn escape(message: &Message) -> Result<(Command, Answers), Vec<Message>> {
     let read = || {
         let mut arguments = Arguments::of(&message.parameters)?;

@@ -1,5 +1,4 @@
-//! Printing: what runmqsc shows for an answer, and definitions as MQSC that reads back to the same
-//! object.
+//! Formats outcomes as runmqsc does, and definitions as MQSC that recreates the same object.
 
 use std::fmt::Write as _;
 
@@ -14,7 +13,7 @@ use crate::value::Value;
 use crate::verb::Verb;
 use crate::words::{Attribute, Keyword};
 
-/// An answer as runmqsc shows it, each line with its end.
+/// Formats an outcome as runmqsc does. Every line ends with a newline.
 pub fn print_outcome(outcome: &Outcome) -> String {
     match outcome {
         Outcome::Done { message } => format!("{}: {}\n", message.with_letter(), message.text()),
@@ -23,13 +22,14 @@ pub fn print_outcome(outcome: &Outcome) -> String {
     }
 }
 
-/// One displayed object with its heading.
+/// Formats one displayed object with its heading.
 pub fn print_object(object: &DisplayedObject) -> String {
     let message = Amq::displayed(object.kind);
     format!("{}: {}\n{}", message.with_letter(), message.text(), columns(&displayed_items(object)))
 }
 
-/// The name, type and attributes of an object, each as DISPLAY shows it: `WORD(value)`, or a keyword alone.
+/// Returns the name, type and attributes of an object as DISPLAY shows them, each as `WORD(value)` or a bare
+/// keyword.
 pub fn displayed_items(object: &DisplayedObject) -> Vec<String> {
     let kind = object.kind;
     let mut items = vec![format!("{}({})", kind.name_word(), object.name)];
@@ -40,8 +40,10 @@ pub fn displayed_items(object: &DisplayedObject) -> Vec<String> {
     items
 }
 
-/// The definition of an object as a DEFINE command over several lines; of the queue manager as an ALTER command.
-/// Attributes that cannot be set are left out, and passwords. A record of who may do what is set again, as it is.
+/// Formats an object as a multi-line DEFINE command. The queue manager becomes an ALTER command, and a
+/// CHLAUTH or AUTHREC record a SET command.
+///
+/// Read-only attributes and passwords are omitted.
 pub fn definition(kind: ObjectKind, name: Name, attributes: &Attributes, replace: bool) -> String {
     if matches!(kind.space(), Space::ChannelAuth | Space::Authority) {
         return record(kind, name, attributes);
@@ -67,12 +69,12 @@ pub fn definition(kind: ObjectKind, name: Name, attributes: &Attributes, replace
     text
 }
 
-/// A record of who may do what, as the command that sets it whatever was there before.
+/// Formats a CHLAUTH or AUTHREC record as a SET command that overwrites any existing record.
 fn record(kind: ObjectKind, name: Name, attributes: &Attributes) -> String {
     let word = |attribute| attributes.keyword(attribute).map_or("", Keyword::word);
     if kind == ObjectKind::AuthorityRecord {
         let (entity, of) = (attributes.text(Attribute::ENTITY).unwrap_or_default(), word(Attribute::OBJTYPE));
-        // The queue manager is one, and has no name here.
+        // There is only one queue manager, so its record has no profile.
         let profile = match of {
             "QMGR" => String::new(),
             _ => format!("PROFILE({}) ", quoted(&name.to_string())),
@@ -102,7 +104,7 @@ fn record(kind: ObjectKind, name: Name, attributes: &Attributes) -> String {
     text
 }
 
-/// What is given, each with a blank before it.
+/// Formats the attributes that a command sets, each preceded by a blank. Sensitive values are masked.
 pub(crate) fn settings(kind: ObjectKind, attributes: &Attributes) -> String {
     let given = attributes.iter().filter_map(|(attribute, value)| {
         let row = row(kind, attribute)?;
@@ -115,7 +117,7 @@ pub(crate) fn settings(kind: ObjectKind, attributes: &Attributes) -> String {
     given.collect()
 }
 
-/// An attribute as DISPLAY shows it.
+/// Formats an attribute as DISPLAY shows it.
 fn shown(row: &Row, value: &Value) -> String {
     if row.is_secret() && *value != Value::Text(String::new()) {
         return format!("{}({HIDDEN})", row.attribute());
@@ -127,12 +129,13 @@ fn shown(row: &Row, value: &Value) -> String {
     item(row, value, |text| if text.is_empty() { " ".to_owned() } else { on_one_line(text) })
 }
 
-/// Applications choose some of the values, such as APPLTAG, and must not add lines to the output.
+/// Escapes newlines, because applications control some values, such as APPLTAG, and must not be able to add
+/// lines to the output.
 fn on_one_line(text: &str) -> String {
     text.replace('\n', "\\n")
 }
 
-/// An attribute as a script has it.
+/// Formats an attribute as it is written in a script.
 fn written(row: &Row, value: &Value) -> String {
     item(row, value, quoted)
 }
@@ -169,7 +172,8 @@ pub(crate) fn quoted(text: &str) -> String {
     if text.is_empty() { "' '".to_owned() } else { format!("'{}'", text.replace('\'', "''")) }
 }
 
-/// Two columns: the first 40 wide, for what has fewer than 38 characters; the second for what has at most 36.
+/// Lays out items in two columns. The first is 40 wide and takes items of fewer than 38 characters. The
+/// second takes items of at most 36.
 fn columns(items: &[String]) -> String {
     let (mut lines, blanks) = (String::with_capacity(44 * items.len()), " ".repeat(40));
     let mut first: Option<&str> = None;

@@ -1,5 +1,5 @@
-//! From words to a command: the tables say what is allowed. All that is wrong with a command is found, not only the
-//! first.
+//! Builds a command from parsed parameters, validating them against the tables. Errors are collected instead
+//! of stopping at the first.
 
 mod display;
 mod operate;
@@ -18,10 +18,10 @@ use crate::value::{Value, ValueError};
 use crate::verb::{Noun, Verb};
 use crate::words::Attribute;
 
-/// Of one command: who has more was not writing MQSC.
+/// The maximum number of errors reported for one command. Input with more is unlikely to be MQSC.
 const MISTAKES_MAX: usize = 20;
 
-/// The command that these words are.
+/// Builds a command from its parameters, or returns the errors in them.
 pub(crate) fn resolve(parameters: &[Parameter]) -> Result<Command, Vec<At>> {
     let command = Resolver { mistakes: Vec::new(), seen: Vec::new(), noun: "", kinds: Kinds::NONE };
     command.command(parameters)
@@ -35,14 +35,15 @@ fn has_free_name(object: &Parameter) -> bool {
 
 struct Resolver {
     mistakes: Vec<At>,
-    /// The words that have been given, in the form that both of a pair share.
+    /// The keywords seen so far, for detecting duplicates. Opposites such as REPLACE and NOREPLACE share one
+    /// key.
     seen: Vec<String>,
-    /// What the command is about, as far as it has been read.
+    /// The command's noun, once it has been parsed.
     noun: &'static str,
     kinds: Kinds,
 }
 
-/// Ends a command early: what is wrong is among the mistakes.
+/// Aborts the current command. The error has already been recorded in `mistakes`.
 struct Hopeless;
 
 impl Resolver {
@@ -93,7 +94,8 @@ impl Resolver {
         };
         (self.noun, self.kinds) = (noun.word, noun.kinds);
         match verb {
-            // A subscription's name can be any text, and only object names can be stored.
+            // A subscription name can be any text, but only valid object names can be stored. Accept other
+            // names without effect.
             Verb::Define if noun.word == "SUB" && has_free_name(object) => {
                 Ok(Command::NoEffect { verb, noun: noun.word })
             }
@@ -172,7 +174,7 @@ impl Resolver {
         Ok(Command::Delete(Delete { kinds, name, purge, keep_authority, ignore_state }))
     }
 
-    /// An attribute with its value.
+    /// Validates an attribute and its value, and adds it to `into`.
     fn attribute(&mut self, verb: Verb, kind: ObjectKind, parameter: &Parameter, into: &mut Attributes) {
         let keyword = &parameter.keyword;
         let word = keyword.value();
@@ -205,8 +207,8 @@ impl Resolver {
         }
     }
 
-    /// The kind of object, and what else is said. Of channels the type stands directly behind the name; that of authentication
-    /// information may stand anywhere.
+    /// Returns the object kind and the remaining parameters. CHLTYPE must directly follow the channel name,
+    /// but AUTHTYPE may appear anywhere.
     fn kind<'a>(
         &mut self,
         noun: &Noun,
@@ -234,7 +236,7 @@ impl Resolver {
         Ok((kind, others.map(|(_, parameter)| parameter).collect()))
     }
 
-    /// The kind that the value of CHLTYPE, AUTHTYPE or TYPE says.
+    /// Returns the kind that a CHLTYPE, AUTHTYPE or TYPE parameter specifies.
     fn type_of(&mut self, kinds: Kinds, parameter: &Parameter) -> Result<ObjectKind, Hopeless> {
         let value = self.one_word(parameter)?;
         if let Some(kind) = kinds.of_type(&value) {
@@ -250,7 +252,7 @@ impl Resolver {
         Ok(self.choice(parameter, &["NO", "YES"])? == 1)
     }
 
-    /// Which of the words the value is.
+    /// Returns the index of the parameter's value in `words`.
     fn choice(&mut self, parameter: &Parameter, words: &[&str]) -> Result<usize, Hopeless> {
         let value = self.one_word(parameter)?;
         if let Some(at) = words.iter().position(|word| *word == value) {
@@ -260,7 +262,7 @@ impl Resolver {
         Err(Hopeless)
     }
 
-    /// A number within a range.
+    /// Parses an integer in `min..=max`.
     fn number(&mut self, parameter: &Parameter, min: i32, max: i32) -> Result<i32, Hopeless> {
         let word = parameter.keyword.value();
         self.once(&parameter.keyword, &word);
@@ -273,7 +275,7 @@ impl Resolver {
         }
     }
 
-    /// The name of the object behind its noun; blank if the noun has none.
+    /// Parses the object name that follows the noun. Returns a blank name if the noun takes none.
     fn name_behind(&mut self, noun: &Noun, object: &Parameter, rest: &[Parameter]) -> Result<Name, Hopeless> {
         if noun.name_length_max == 0 {
             self.bare(object);
@@ -292,7 +294,7 @@ impl Resolver {
         self.hopeless(blamed, Mistake::NameMissing { noun: noun.word, word: blamed.text.clone() })
     }
 
-    /// The one name between the parentheses; a mistake is noted.
+    /// Parses a parameter's single value as a name. On error, records it and returns a blank name.
     fn name_in(&mut self, noun: &Noun, parameter: &Parameter) -> Name {
         let Some(word) = self.one(parameter) else { return Name::BLANK };
         match Name::new(&word.value(), noun.name_length_max) {
@@ -304,13 +306,13 @@ impl Resolver {
         }
     }
 
-    /// A name of an object.
+    /// Validates an object name.
     fn checked(&mut self, word: &Word, length_max: usize) -> Result<Name, Hopeless> {
         Name::new(&word.value(), length_max)
             .or_else(|source| self.hopeless(word, Mistake::Name { name: word.text.clone(), source }))
     }
 
-    /// The only value of a parameter; a mistake is noted if there is none or more.
+    /// Returns the only value of a parameter. Records an error unless there is exactly one.
     fn one<'a>(&mut self, parameter: &'a Parameter) -> Option<&'a Word> {
         let keyword = &parameter.keyword;
         let word = keyword.text.clone();
@@ -336,7 +338,8 @@ impl Resolver {
         self.wrong(keyword, Mistake::Value { word: keyword.value(), source });
     }
 
-    /// A word without value, of which both forms of a pair share the key. Always true, for who wants to keep that.
+    /// Accepts a keyword that takes no value. Opposite keywords pass the same `key`, so that using both is an
+    /// error. Always returns `true`, for the caller to assign to its flag.
     fn option(&mut self, parameter: &Parameter, key: &str) -> bool {
         self.bare(parameter);
         self.once(&parameter.keyword, key);

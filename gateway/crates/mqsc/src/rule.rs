@@ -1,7 +1,8 @@
-//! Finds the parts of CHLAUTH and AUTHREC records that can never match.
+//! Finds the values in CHLAUTH and AUTHREC records that can never match.
 //!
-//! A mistyped value is always refused. A value that is valid in IBM MQ but cannot match here, such as a host name or a Windows
-//! user, is refused only in a record that blocks: elsewhere it grants nothing, and a dump that has it must load.
+//! A mistyped value is always rejected. A value that is valid in IBM MQ but cannot match here, such as a host
+//! name or a Windows user, is rejected only in a blocking record. In other records it grants nothing, and a
+//! dump that contains it must still load.
 
 use std::fmt;
 
@@ -14,26 +15,26 @@ use crate::command::{Command, Name, RecordAction};
 use crate::kind::ObjectKind;
 use crate::words::{Attribute, Keyword};
 
-/// The length of a user id in a message descriptor and on a channel.
+/// The maximum length of a user id in a message descriptor and on a channel.
 const USER_LENGTH_MAX: usize = 12;
 const CHANNEL_LENGTH_MAX: usize = 20;
 const QUOTES: [char; 7] = ['"', '\'', '`', '‘', '’', '“', '”'];
 
-/// A value of a record that can never match.
+/// A value in a record that can never match.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Unmatchable {
-    /// The attribute, or `None` for the profile.
+    /// The offending attribute, or `None` if the profile is at fault.
     pub attribute: Option<Attribute>,
-    /// The value.
+    /// The offending value.
     pub value: String,
-    /// Why, and what to write instead.
+    /// The reason that it cannot match, and what to write instead.
     pub why: &'static str,
-    /// Whether a new record with this value is refused.
+    /// Whether a new record with this value is rejected.
     pub is_refused: bool,
 }
 
-/// The reason, and whether the value is wrong in IBM MQ too.
+/// The reason that a value cannot match, and whether it is also invalid in IBM MQ.
 type Flaw = (&'static str, bool);
 
 impl Unmatchable {
@@ -64,7 +65,7 @@ impl Unmatchable {
                         Some(("an issuer's name has no serial number; put SERIALNUMBER into SSLPEER", true))
                     }
                     SSLCERTI | SSLPEER => certificate(text),
-                    // `*NOACCESS` is the customary way to block nobody.
+                    // `*NOACCESS` is the customary value for blocking no user.
                     USERLIST if matches!(text, "*MQADMIN" | "*NOACCESS") => None,
                     MCAUSER => quotes(text),
                     _ => entity(text, USER_LENGTH_MAX),
@@ -96,7 +97,7 @@ impl Unmatchable {
         Self::worst([Self::new(None, &profile, of_profile, false), of_entity])
     }
 
-    /// Checks the record that a command adds. Removing one is always possible.
+    /// Checks the record that a command adds. Removing a record is always allowed.
     pub fn in_command(command: &Command) -> Option<Self> {
         match command {
             Command::SetChannelAuth(set)
@@ -129,7 +130,7 @@ impl Unmatchable {
         found.into_iter().flatten().min_by_key(|found| !found.is_refused)
     }
 
-    /// Returns the value as a command has it, and that it can never match.
+    /// Returns the start of the error message, such as `ADDRESS('x') can never match`.
     pub(crate) fn subject(&self) -> String {
         format!("{}('{}') can never match", self.attribute.map_or("PROFILE", Attribute::word), self.value)
     }

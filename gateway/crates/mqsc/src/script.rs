@@ -1,5 +1,5 @@
-//! A script read as a whole: every command, every mistake, each with its place. Scripts come as bytes; who reads
-//! files is somebody else.
+//! Parses a whole script into commands and errors, each with its position. The caller reads the file and
+//! passes in the bytes.
 
 use std::sync::Arc;
 
@@ -11,36 +11,36 @@ use crate::resolve::resolve;
 use crate::secret;
 use crate::source::{COMMAND_CHARACTERS_MAX, Place, Source, commands};
 
-/// A script that has been read.
+/// A parsed script.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Script {
-    /// What it is called in messages.
+    /// The script's name in error messages.
     pub name: Arc<str>,
-    /// Its commands up to and with END.
+    /// The commands, up to and including END.
     pub commands: Vec<Located>,
 }
 
-/// A command and where it begins.
+/// A command with its position in the script.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Located {
-    /// Its number in the script, from 1.
+    /// The command's number in the script, starting at 1.
     pub number: u32,
-    /// Where it begins.
+    /// The position of the command's first character.
     pub place: Place,
-    /// Its lines, joined.
+    /// The command text, with continuation lines joined.
     pub text: String,
-    /// What it says, or all that is wrong with it: at least one mistake, in the order of the text.
+    /// The parsed command, or its errors in text order. The list of errors is never empty.
     pub command: Result<Command, Vec<SyntaxError>>,
 }
 
 impl Script {
-    /// All that is wrong.
+    /// Iterates over the errors of all commands.
     pub fn errors(&self) -> impl Iterator<Item = &SyntaxError> {
         self.commands.iter().filter_map(|located| located.command.as_ref().err()).flatten()
     }
 }
 
-/// Reads a script. Bytes that are not UTF-8 are taken for ISO 8859-1, which is what older scripts are.
+/// Parses a script. Bytes that are not valid UTF-8 are read as ISO 8859-1, the encoding of older scripts.
 pub fn read_script(name: &str, text: &[u8]) -> Script {
     let name: Arc<str> = name.into();
     if is_utf_16(text) {
@@ -52,8 +52,10 @@ pub fn read_script(name: &str, text: &[u8]) -> Script {
     Script { name, commands }
 }
 
-/// Reads the commands of decoded text one at a time, up to and with END. With `queue_manager`, the insert `+QMNAME+` is replaced
-/// as in IBM MQ's automatic configuration, except in services, whose inserts are replaced when they start.
+/// Parses commands from decoded text one at a time, up to and including END.
+///
+/// If `queue_manager` is given, it replaces the insert `+QMNAME+`, as in IBM MQ's automatic configuration.
+/// Service definitions are left unchanged, because their inserts are replaced when the service starts.
 pub fn read_commands<'a>(
     name: Arc<str>,
     text: &'a str,
@@ -87,7 +89,7 @@ fn is_service(command: &Result<Command, Vec<SyntaxError>>) -> bool {
 }
 
 impl Located {
-    /// Returns an insert that is left in the command and will be taken literally.
+    /// Returns the first unreplaced insert in the command, which will be taken literally.
     pub fn unfilled_insert(&self) -> Option<String> {
         insert_in(&self.text)?;
         insert_in(&secret::hidden(&self.text))
@@ -96,14 +98,14 @@ impl Located {
     }
 }
 
-/// Returns the name of the first insert, such as `+CONNAME+`.
+/// Returns the name of the first insert, which is a placeholder such as `+CONNAME+`.
 pub(crate) fn insert_in(text: &str) -> Option<&str> {
     let is_name =
         |part: &&str| part.len() > 2 && part.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_');
     text.rsplit_once('+')?.0.split('+').skip(1).find(is_name)
 }
 
-/// Reads one command, as from an administrator's line or a stored definition.
+/// Parses exactly one command, such as a line typed by an administrator or a stored definition.
 pub fn read_command(text: &str) -> Result<Command, Vec<SyntaxError>> {
     let mut script = read_script("command", text.as_bytes());
     match script.commands.len() {
@@ -144,18 +146,19 @@ fn error(file: &Arc<str>, place: Place, mistake: Mistake) -> SyntaxError {
     SyntaxError { file: file.clone(), place, mistake }
 }
 
-/// Whether text begins as UTF-16 does: to take it for ISO 8859-1 would be wrong in every character.
+/// Returns `true` if the bytes start with a UTF-16 byte order mark. Decoding them as ISO 8859-1 would corrupt
+/// every character.
 pub fn is_utf_16(bytes: &[u8]) -> bool {
     bytes.starts_with(&[0xFF, 0xFE]) || bytes.starts_with(&[0xFE, 0xFF])
 }
 
-/// Text of a script: bytes that are not UTF-8 are taken for ISO 8859-1, and a byte order mark is left out.
+/// Decodes a script. Bytes that are not valid UTF-8 are read as ISO 8859-1, and a byte order mark is removed.
 pub fn decode(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         text.push_str(chunk.valid());
         text.extend(chunk.invalid().iter().map(|byte| char::from(*byte)));
     }
-    // A byte order mark is no part of the first command.
+    // The byte order mark is not part of the first command.
     text.strip_prefix('\u{feff}').map_or_else(|| text.clone(), str::to_owned)
 }

@@ -1,26 +1,29 @@
-//! Values that nobody is shown: passwords in commands, wherever the text of a command goes.
+//! Masks passwords and other secrets wherever the text of a command is output.
 
 use std::ops::Range;
 
 use crate::words::Attribute;
 
-/// The words before such values, which are those of the rows that are secret.
-/// SSLCRYP contains the password of a cryptographic token.
+/// The keywords of the secret table rows. SSLCRYP is included because it contains the password of a
+/// cryptographic token.
 const WORDS: [&str; 6] = ["INITKEY", "KEYRPWD", "PASSWORD", "LDAPPWD", "SSLKEYP", "SSLCRYP"];
 
-/// The data of channel exits, which may be a shared secret. DISPLAY and dumps show it to those who may see the channel,
-/// because a channel cannot be reviewed or defined again without it. Every other output hides it.
+/// The keywords for channel exit data, which may hold a shared secret. DISPLAY and dumps show it to users who
+/// may see the channel, because the channel cannot be reviewed or recreated without it. All other output
+/// masks it.
 const EXIT_DATA: [&str; 5] = ["SCYDATA", "MSGDATA", "SENDDATA", "RCVDATA", "MRDATA"];
 
-/// Whether the value of an attribute is kept out of echoes, errors, events, logs and the audit trail.
+/// Returns `true` if the attribute's value must be kept out of echoes, errors, events, logs and the audit
+/// trail.
 pub(crate) fn is_sensitive(attribute: Attribute) -> bool {
     WORDS.iter().chain(&EXIT_DATA).any(|word| *word == attribute.word())
 }
 
-/// What stands for a value.
+/// The placeholder for a masked value.
 pub(crate) const HIDDEN: &str = "********";
 
-/// Where the values stand in a command, in bytes; one without its end goes to the end.
+/// Returns the byte ranges of the sensitive values in a command. An unterminated value extends to the end of
+/// the text.
 pub(crate) fn ranges(command: &str) -> Vec<Range<usize>> {
     let upper = command.to_ascii_uppercase();
     let mut found = Vec::new();
@@ -32,7 +35,7 @@ pub(crate) fn ranges(command: &str) -> Vec<Range<usize>> {
             let begin = command.len() - rest.len();
             let range = match rest.chars().next() {
                 Some('(') => begin + 1..begin + 1 + value_length(&rest[1..]),
-                // The parentheses were forgotten.
+                // The value was written without parentheses.
                 Some('\'' | '=') => begin..begin + value_length(rest),
                 // A filter: WHERE(PASSWORD EQ 'x').
                 Some(_) if upper[..at].trim_end().trim_end_matches('(').trim_end().ends_with("WHERE") => {
@@ -47,14 +50,15 @@ pub(crate) fn ranges(command: &str) -> Vec<Range<usize>> {
     found
 }
 
-/// The command without them. It is as long as it was: what stands behind keeps its place.
+/// Returns the command with its sensitive values masked. Each character becomes one `*`, so column numbers
+/// stay valid.
 pub(crate) fn hidden(command: &str) -> String {
     let mut is_secret = vec![false; command.len()];
     ranges(command).into_iter().for_each(|range| is_secret[range].fill(true));
     command.char_indices().map(|(at, character)| if is_secret[at] { '*' } else { character }).collect()
 }
 
-/// Where a value ends: at its parenthesis, or with the text.
+/// Returns the length of a value, up to its closing parenthesis or the end of the text.
 fn value_length(text: &str) -> usize {
     let mut in_quotes = false;
     for (at, character) in text.char_indices() {

@@ -1,5 +1,6 @@
-//! What runmqsc prints around the answers: echo with numbers, mistakes, and the closing lines. Lines come in as
-//! they are read, so that an administrator at a terminal and a file are the same.
+//! An interactive runmqsc session: the numbered echo of commands, syntax errors, and the closing summary.
+//!
+//! Input is processed line by line, so a terminal and a file behave the same.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -11,13 +12,13 @@ use crate::secret;
 use crate::source::{LineReader, Source, is_passed_over};
 use crate::verb::Verb;
 
-/// A session of runmqsc.
+/// The state of a runmqsc session.
 #[derive(Debug)]
 pub struct Session {
     reader: LineReader,
     name: Arc<str>,
     echo: bool,
-    /// The number of the last command that has begun.
+    /// The number of the most recent command.
     number: u32,
     read: u32,
     syntax_errors: u32,
@@ -25,22 +26,23 @@ pub struct Session {
     ended: bool,
 }
 
-/// What a line leads to, in this order.
+/// An action for the caller. Steps must be performed in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// This is printed.
+    /// Print this text.
     Print(String),
-    /// This command is done, its answer printed, and [`Session::answered`] told.
+    /// Execute this command, print its outcome, and call [`Session::answered`].
     Do {
-        /// What it says.
+        /// The parsed command.
         command: Box<Command>,
-        /// Its lines, joined.
+        /// The command text, with continuation lines joined.
         text: String,
     },
 }
 
 impl Session {
-    /// A session whose input has this name in messages. `echo` is off with `-e`.
+    /// Creates a session. `name` identifies the input in error messages, and `echo` is `false` for runmqsc's
+    /// `-e` option.
     pub fn new(name: &str, echo: bool) -> Self {
         Self {
             reader: LineReader::default(),
@@ -54,7 +56,7 @@ impl Session {
         }
     }
 
-    /// What is printed before the first line.
+    /// Returns the banner to print before the first line.
     pub fn banner(queue_manager: &str) -> String {
         format!(
             "mqe-gateway {}\nStarting MQSC for queue manager {queue_manager}.\n\n\n",
@@ -62,22 +64,23 @@ impl Session {
         )
     }
 
-    /// Whether END has come: nothing behind it is read.
+    /// Returns `true` once END has been read. Later input is ignored.
     pub fn has_ended(&self) -> bool {
         self.ended
     }
 
-    /// Whether the input is evidently not MQSC: it starts with a hundred syntax errors.
+    /// Returns `true` if the input is evidently not MQSC, because its first 100 or more commands all have
+    /// syntax errors.
     pub fn is_hopeless(&self) -> bool {
         self.syntax_errors >= 100 && self.syntax_errors == self.read
     }
 
-    /// Whether a command waits for another line.
+    /// Returns `true` if a command is waiting for a continuation line.
     pub fn is_open(&self) -> bool {
         self.reader.is_open()
     }
 
-    /// The next line, without its end.
+    /// Processes the next line, given without its line ending.
     pub fn line(&mut self, line: &str) -> Vec<Step> {
         let mut steps = Vec::new();
         let begins = !self.reader.is_open() && !is_passed_over(line);
@@ -99,7 +102,7 @@ impl Session {
         steps
     }
 
-    /// The end of the input.
+    /// Processes the end of the input.
     pub fn finish(&mut self) -> Vec<Step> {
         let mut steps = Vec::new();
         if let Some(source) = self.reader.finish().filter(|_| !self.ended) {
@@ -108,7 +111,7 @@ impl Session {
         steps
     }
 
-    /// A command that was to be done has been answered.
+    /// Records whether the command of a [`Step::Do`] failed.
     pub fn answered(&mut self, failed: bool) {
         self.not_processed += u32::from(failed);
     }
@@ -129,7 +132,7 @@ impl Session {
         }
     }
 
-    /// The closing lines.
+    /// Returns the closing summary lines.
     pub fn trailer(&self) -> String {
         let count = |number: u32, none: &str, one: &str, many: &str| match number {
             0 => format!("{none}\n"),
@@ -152,21 +155,21 @@ impl Session {
         )
     }
 
-    /// The exit status: 0, or 10 where a command was wrong or failed.
+    /// Returns the exit status: 0, or 10 if any command was invalid or failed.
     pub fn exit_status(&self) -> u8 {
         if self.syntax_errors + self.not_processed == 0 { 0 } else { 10 }
     }
 }
 
-/// So much of a wrong command is repeated.
+/// The maximum number of bytes of an invalid command that an error message repeats.
 const SEGMENT_BYTES_MAX: usize = 2_048;
 
-/// A mistake as runmqsc tells of it; and where it stands, what was found and what belongs there.
+/// Formats a syntax error as runmqsc does, and adds its position, the offending word and what was expected.
 fn told(source: &Source, error: &SyntaxError) -> String {
     let (amq, mistake, place) = (error.mistake.amq(), &error.mistake, error.place);
     let mut text = format!("{}: {}\n", amq.with_letter(), amq.text());
     let segment = source.text.trim();
-    // A line that looks nothing like MQSC may come from a file of tokens.
+    // Do not repeat a line that looks nothing like MQSC, because it may be from a file of tokens.
     if !segment.is_empty() && (segment.contains('(') || !matches!(mistake, Mistake::Verb { .. })) {
         let shown = &segment[..segment.floor_char_boundary(SEGMENT_BYTES_MAX)];
         let more = if shown.len() < segment.len() { " ..." } else { "" };
@@ -186,7 +189,7 @@ mod tests {
 
     use super::*;
 
-    /// A session over a script; commands that have FAIL in them fail.
+    /// Runs a script through a session. Commands that contain FAIL fail.
     fn session(script: &str) -> (String, u8) {
         let mut session = Session::new("in", true);
         let mut out =
@@ -252,13 +255,13 @@ processed.\n";
         );
         assert!(!out.contains("hush") && !out.contains("hu''sh"), "{out}");
         assert!(out.contains("userid(u)"), "{out}");
-        // The word and its value on three lines, as in `tests/cases/mqsc/32-split-anywhere.mqsc`.
+        // The keyword and its value are split across lines, as in `tests/cases/mqsc/32-split-anywhere.mqsc`.
         let (out, _) = session(
             "def chl(c) chltype(sdr) conname(h) PASSW-\nORD  (+\n  'tulip-\n77') xmitq(x); dis ql(a)\nfoo\n",
         );
         assert!(!out.contains("tulip") && !out.contains("77"), "{out}");
         assert!(out.contains("xmitq(x); dis ql(a)"), "{out}");
-        // What is wrong with them is told without them.
+        // Syntax errors in a password parameter must not reveal the password.
         let (out, _) =
             session("def chl(c) chltype(sdr) password(hush two(x\ndef chl(c) chltype(sdr) password 'hush'\n");
         assert!(!out.contains("hush") && !out.contains("two"), "{out}");

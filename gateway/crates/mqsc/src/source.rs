@@ -1,23 +1,25 @@
-//! From lines to commands: comments, continuation, semicolons. What a command says is for `parse`.
+//! Joins lines into commands, handling comments, continuation and semicolons. `parse` handles the content of
+//! a command.
 //!
-//! A line may be of any length; a command is refused above 32,768 characters, the limit of MQ.
+//! A line may have any length. A command is rejected above 32,768 characters, which is IBM MQ's limit.
 
 use std::fmt;
 
 use crate::secret;
 
-/// The most characters that a command may have when its lines are joined.
+/// The maximum number of characters in a command after its lines are joined.
 pub(crate) const COMMAND_CHARACTERS_MAX: usize = 32_768;
 
-/// Bytes of a command up to which its lines are looked through for what must not be shown. A longer one is refused, and not shown.
+/// The maximum size in bytes of a command that is scanned for secrets. A longer command is rejected, and its
+/// lines are not echoed.
 const SHOWN_BYTES_MAX: usize = 4 * COMMAND_CHARACTERS_MAX;
 
-/// A place in a script; both are counted from 1, columns in characters.
+/// A position in a script. Lines and columns start at 1, and columns count characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Place {
-    /// The line.
+    /// The line number.
     pub line: u32,
-    /// The column.
+    /// The column number.
     pub column: u32,
 }
 
@@ -27,25 +29,26 @@ impl fmt::Display for Place {
     }
 }
 
-/// The rest of a line with more commands is refused as too long.
+/// The maximum number of commands on one line. The rest of the line is rejected as too long.
 const LINE_COMMANDS_MAX: usize = 100_000;
 
-/// More than the longest command has, whatever its characters.
+/// The size in bytes beyond which a command's text is discarded. It exceeds the longest valid command, even
+/// with multi-byte characters.
 const KEPT_BYTES_MAX: usize = 256 * 1024;
 
-/// A command with its lines joined.
+/// A command with its continuation lines joined.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Source {
-    /// The lines, joined as their continuation signs say.
+    /// The text, joined according to the continuation characters.
     pub(crate) text: String,
-    /// Where in `text` a piece of a line begins, and the place of its first character.
+    /// For each line fragment, its byte offset in `text` and its position in the script.
     pieces: Vec<(usize, Place)>,
-    /// Whether the input ended where another line was to follow.
+    /// Whether the input ended while a continuation line was expected.
     pub(crate) unfinished: bool,
 }
 
 impl Source {
-    /// Where the character at a byte offset of the joined text stands in the script.
+    /// Converts a byte offset in the joined text to a position in the script.
     pub(crate) fn place(&self, offset: usize) -> Place {
         let at = self.pieces.partition_point(|(start, _)| *start <= offset).saturating_sub(1);
         let Some((start, place)) = self.pieces.get(at) else { return Place { line: 1, column: 1 } };
@@ -53,14 +56,15 @@ impl Source {
         Place { line: place.line, column: place.column.saturating_add(before as u32) }
     }
 
-    /// Where it begins.
+    /// Returns the position of the first nonblank character.
     pub(crate) fn begin(&self) -> Place {
         let blanks = self.text.len() - self.text.trim_start().len();
         self.place(blanks)
     }
 
     fn push(&mut self, piece: &str, place: Place) {
-        // It is refused anyway, and a command without an end may be the whole script.
+        // Stop accumulating. The command will be rejected anyway, and an unterminated one could span the
+        // whole script.
         if self.text.len() > KEPT_BYTES_MAX {
             return;
         }
@@ -69,16 +73,16 @@ impl Source {
     }
 }
 
-/// How the next line goes on.
+/// Where a continuation line resumes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Continuation {
-    /// `+`: at its first nonblank character.
+    /// `+`: at the first nonblank character.
     Nonblank,
-    /// `-`: at its first column.
+    /// `-`: at column 1.
     Column1,
 }
 
-/// A command that waits for another line.
+/// A command that is waiting for a continuation line.
 #[derive(Debug)]
 struct Open {
     source: Source,
@@ -86,7 +90,7 @@ struct Open {
     in_quotes: bool,
 }
 
-/// The commands of a script, in order. What is behind END is there too.
+/// Splits a script into commands, including any after END.
 pub(crate) fn commands(script: &str) -> impl Iterator<Item = Source> {
     let mut reader = LineReader::default();
     script.lines().map(Some).chain([None]).flat_map(move |line| match line {
@@ -95,7 +99,7 @@ pub(crate) fn commands(script: &str) -> impl Iterator<Item = Source> {
     })
 }
 
-/// Reads line after line, and gives commands as they are complete.
+/// Assembles commands from lines incrementally.
 #[derive(Debug, Default)]
 pub(crate) struct LineReader {
     open: Option<Open>,
@@ -103,7 +107,7 @@ pub(crate) struct LineReader {
 }
 
 impl LineReader {
-    /// The commands that the next line completes.
+    /// Processes the next line and returns the commands that it completes.
     pub(crate) fn line(&mut self, line: &str) -> Vec<Source> {
         self.lines += 1;
         let mut complete = Vec::new();
@@ -116,7 +120,7 @@ impl LineReader {
             let (command, used) = read_piece(self.open.take(), rest, place);
             match command {
                 Piece::Complete(source) if source.text.trim().is_empty() => {}
-                // Semicolons could otherwise make one line take memory without bound.
+                // Without a limit, a line with many semicolons could use unbounded memory.
                 Piece::Complete(mut source) if complete.len() == LINE_COMMANDS_MAX => {
                     source.text = " ".repeat(COMMAND_CHARACTERS_MAX) + ";";
                     complete.push(source);
@@ -134,10 +138,12 @@ impl LineReader {
         complete
     }
 
-    /// The line that was read last, without values that are secret: what stands on it is known by what stood before it.
-    /// `complete`: the commands that it completed.
+    /// Returns the most recent line with its secrets masked. `complete` holds the commands that this line
+    /// completed.
+    ///
+    /// Masking uses the whole command, because a secret's keyword may be on an earlier line.
     pub(crate) fn shown(&self, line: &str, complete: &[Source]) -> String {
-        // Also of a command that was commented out.
+        // Mask secrets in commented-out commands too.
         if is_passed_over(line) {
             return secret::hidden(line);
         }
@@ -165,18 +171,18 @@ impl LineReader {
         shown.into_iter().collect()
     }
 
-    /// Whether a command waits for another line.
+    /// Returns `true` if a command is waiting for a continuation line.
     pub(crate) fn is_open(&self) -> bool {
         self.open.is_some()
     }
 
-    /// The end of the input: the command that still waits.
+    /// Handles the end of the input, and returns the unfinished command if there is one.
     pub(crate) fn finish(&mut self) -> Option<Source> {
         self.open.take().map(|open| Source { unfinished: true, ..open.source })
     }
 }
 
-/// Whether a line says nothing: a comment, or blank.
+/// Returns `true` for a comment or a blank line.
 pub(crate) fn is_passed_over(line: &str) -> bool {
     line.starts_with('*') || line.trim().is_empty()
 }
@@ -186,8 +192,8 @@ enum Piece {
     Open(Open),
 }
 
-/// Adds a line, or what is left of it, to the command that waits for it. Says how many bytes it took: up to and with
-/// a semicolon, else all.
+/// Appends a line, or the rest of one, to the pending command. Also returns the number of bytes consumed,
+/// which is up to and including a semicolon, or else all of them.
 fn read_piece(open: Option<Open>, line: &str, place: Place) -> (Piece, usize) {
     let (mut source, start, mut in_quotes) = match open {
         None => (Source { text: String::new(), pieces: Vec::new(), unfinished: false }, 0, false),

@@ -1,5 +1,5 @@
-//! A command as one line of MQSC, for those who are told that it was given. Passwords are hidden, and of a DISPLAY stands only what
-//! it is about.
+//! Formats a command as one line of MQSC, for use in command events. Passwords are masked, and a DISPLAY
+//! shows only its object type and name.
 
 use std::fmt;
 
@@ -109,7 +109,7 @@ fn noun(what: Runs) -> &'static str {
 mod tests {
     use crate::read_command;
 
-    /// What is said of a command is the command.
+    /// A formatted command parses back to the same command.
     #[test]
     fn commands_as_they_are_told() {
         for (given, told) in [

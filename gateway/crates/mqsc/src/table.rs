@@ -1,6 +1,7 @@
-//! The attribute tables: one row says all that is known about an attribute of some kinds of objects. Checking,
-//! defaults, DISPLAY and the numbers of MQINQ and PCF come from the row. The rows stand in the order in which they are
-//! printed.
+//! The attribute tables.
+//!
+//! One row describes an attribute for a set of object kinds. It drives validation, defaults, DISPLAY, and the
+//! numbers used by MQINQ and PCF. Rows are listed in print order.
 
 mod administration;
 mod authentication;
@@ -18,7 +19,7 @@ use crate::value::{Value, ValueError};
 use crate::verb::Verb;
 use crate::words::{Added, Attribute, Keyword, is_added};
 
-/// What is known about an attribute of some kinds of objects.
+/// The description of one attribute for a set of object kinds.
 #[derive(Debug)]
 pub struct Row {
     attribute: Attribute,
@@ -32,77 +33,78 @@ pub struct Row {
     secret: bool,
 }
 
-/// What values an attribute has.
+/// The type and range of an attribute's values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ValueType {
-    /// A number.
+    /// An integer.
     Int {
-        /// The least.
+        /// The minimum value.
         min: i32,
-        /// The most.
+        /// The maximum value.
         max: i32,
-        /// Words that stand for numbers, which may lie outside of the range.
+        /// Keywords for special values, which may be outside the range.
         words: &'static [(Keyword, i32)],
     },
-    /// Text of so many characters.
+    /// A string of limited length.
     Text {
-        /// The most that fit; also the fixed length in MQINQ.
+        /// The maximum number of characters, which is also the fixed length in MQINQ.
         max: usize,
     },
-    /// The name of an object (48), or blank.
+    /// An object name of up to 48 characters, or blank.
     Name,
-    /// One of these words, with their numbers in MQINQ and PCF.
+    /// One of these keywords, each with its number in MQINQ and PCF.
     Choice(&'static [(Keyword, i32)]),
-    /// The word itself or the word with NO before it; 1 and 0 in MQINQ and PCF.
+    /// A bare keyword, or the keyword prefixed with NO. MQINQ and PCF use 1 and 0.
     Flag,
-    /// Several values.
+    /// A list of values.
     List {
-        /// What each is.
+        /// The item type.
         of: &'static ValueType,
-        /// How many there may be.
+        /// The maximum number of items.
         max: usize,
     },
 }
 
-/// Whether an attribute has an effect. All are checked, kept and shown.
+/// Whether an attribute has an effect. Every attribute is validated, stored and displayed regardless.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
-    /// It has.
+    /// The attribute takes effect.
     Now,
-    /// Only where the configuration allows it.
+    /// The attribute takes effect only if the configuration allows it.
     IfAllowed,
-    /// Not in this version.
+    /// The attribute is not implemented in this version.
     Later,
-    /// It belongs to a part of MQ that is not offered, such as clusters.
+    /// The attribute belongs to an unsupported MQ feature, such as clusters.
     Never,
 }
 
-/// The value that an object has when nothing else is said.
+/// The default value of an attribute.
 #[derive(Debug, Clone, Copy)]
 enum Initial {
-    /// There is none: the queue manager supplies the value, or it is absent until it is set.
+    /// No default. The queue manager supplies the value, or it is absent until it is set.
     Supplied,
-    /// Blank, empty.
+    /// A blank name, an empty string or an empty list.
     Blank,
     Int(i32),
     Word(Keyword),
     Flag(bool),
-    /// A list of one word.
+    /// A list with one keyword.
     Words(Keyword),
     Name(&'static str),
     Text(&'static str),
 }
 
-/// Whether DISPLAY shows it whatever is asked for: a channel's status is of no use without its partner.
+/// Returns `true` if DISPLAY shows the attribute even when it is not requested. For example, a channel status
+/// is of no use without its channel partner.
 pub(crate) fn is_always_shown(kind: ObjectKind, attribute: Attribute) -> bool {
     kind == ObjectKind::ChannelStatus && status::CHANNEL_STATUS_ALWAYS.contains(&attribute)
 }
 
-/// Set by DEFINE and ALTER.
+/// The verbs allowed for a settable attribute.
 const SET: &[Verb] = &[Verb::Define, Verb::Alter, Verb::Set, Verb::Display];
-/// Only shown.
+/// The verbs allowed for a read-only attribute.
 const SHOWN: &[Verb] = &[Verb::Display];
-/// An attribute without a selector that a specification of ours gives.
+/// The placeholder selector for an attribute whose selector is not known.
 const UNNUMBERED: i32 = 0;
 
 const fn set(kinds: Kinds, attribute: Attribute, selector: i32, values: ValueType, default: Initial) -> Row {
@@ -123,13 +125,14 @@ const fn shown(kinds: Kinds, attribute: Attribute, selector: i32, values: ValueT
     Row { verbs: SHOWN, ..set(kinds, attribute, selector, values, Initial::Supplied) }
 }
 
-/// An attribute without effect that only some platforms or versions of MQ have. An object has it only if it was given, so that
-/// a dump still loads where it is unknown.
+/// Builds the row for an attribute that has no effect and exists only on some MQ platforms or versions. An
+/// object has it only if it was specified, so that a dump still loads where the attribute is unknown.
 const fn added(kinds: Kinds, (word, attribute): Added, selector: i32, values: ValueType) -> Row {
     Row { word, ..set(kinds, attribute, selector, values, Initial::Supplied).never() }
 }
 
-/// The size of a queue file or of a part of the log. Monitors ask for them, and there are no such files here.
+/// Builds the row for the size of a queue file or of a part of the log. Monitoring tools request these,
+/// although the gateway has no such files.
 const fn file_size(kinds: Kinds, added: Added, selector: i32) -> Row {
     Row { word: added.0, ..shown(kinds, added.1, selector, int(0, i32::MAX)) }
 }
@@ -150,7 +153,7 @@ impl Row {
         self
     }
 
-    /// Its value is shown to nobody.
+    /// Marks the value as secret, so that it is never displayed.
     const fn secret(mut self) -> Self {
         self.secret = true;
         self
@@ -165,29 +168,29 @@ const fn text(max: usize) -> ValueType {
     ValueType::Text { max }
 }
 
-/// Families of words that many attributes share, with their numbers.
+/// Keyword choices that many attributes share, with their numbers.
 mod choices {
     use Keyword::*;
 
     use super::{Keyword, ValueType};
 
     pub(super) const NO_YES: ValueType = ValueType::Choice(&[(NO, 0), (YES, 1)]);
-    /// Event switches and others: MQEVR.
+    /// Event switches and similar attributes (MQEVR).
     pub(super) const SWITCH: ValueType = ValueType::Choice(&[(ENABLED, 1), (DISABLED, 0)]);
-    /// PUT and GET, where the attribute is called "inhibit": MQQA.
+    /// PUT and GET (MQQA). The numbers are inverted because the MQI attribute means "inhibit".
     pub(super) const ALLOWED: ValueType = ValueType::Choice(&[(ENABLED, 0), (DISABLED, 1)]);
     pub(super) const OFF_ON: ValueType = ValueType::Choice(&[(OFF, 0), (ON, 1)]);
     pub(super) const QMGR_OFF_ON: ValueType = ValueType::Choice(&[(QMGR, -3), (OFF, 0), (ON, 1)]);
-    /// Levels of monitoring of an object: MQMON.
+    /// The monitoring levels of an object (MQMON).
     pub(super) const QMGR_LEVEL: ValueType =
         ValueType::Choice(&[(QMGR, -3), (OFF, 0), (LOW, 17), (MEDIUM, 33), (HIGH, 65)]);
-    /// Levels of monitoring of the queue manager.
+    /// The monitoring levels of the queue manager.
     pub(super) const NONE_LEVEL: ValueType =
         ValueType::Choice(&[(NONE, -1), (OFF, 0), (LOW, 17), (MEDIUM, 33), (HIGH, 65)]);
     pub(super) const OFF_ON_NONE: ValueType = ValueType::Choice(&[(NONE, -1), (OFF, 0), (ON, 1)]);
 }
 
-/// The rows of a kind, in the order in which they are printed.
+/// Iterates over the rows of `kind` in print order.
 pub fn rows(kind: ObjectKind) -> impl Iterator<Item = &'static Row> {
     let table = match kind {
         ObjectKind::QueueManager => queue_manager::ROWS,
@@ -219,63 +222,66 @@ pub fn rows(kind: ObjectKind) -> impl Iterator<Item = &'static Row> {
     table.iter().filter(move |row| row.kinds.contains(kind))
 }
 
-/// The row of an attribute, if objects of the kind have it.
+/// Returns the row of an attribute, if objects of this kind have it.
 pub fn row(kind: ObjectKind, attribute: Attribute) -> Option<&'static Row> {
     rows(kind).find(|row| row.attribute == attribute)
 }
 
-/// The row of an attribute by its selector in MQINQ, MQSET and PCF.
+/// Returns the row with this MQINQ, MQSET and PCF selector.
 pub fn row_by_selector(kind: ObjectKind, selector: i32) -> Option<&'static Row> {
     rows(kind).find(|row| row.selector == selector && selector != UNNUMBERED)
 }
 
-/// The attributes that a word of DISPLAY stands for, if it is such a word.
+/// Returns the attributes of a DISPLAY group keyword, such as EVENT.
 pub(crate) fn group(kind: ObjectKind, word: &str) -> Option<&'static [Attribute]> {
     (kind == ObjectKind::QueueManager && word == "EVENT").then_some(queue_manager::EVENTS)
 }
 
 impl Row {
-    /// The attribute.
+    /// Returns the attribute that this row describes.
     pub fn attribute(&self) -> Attribute {
         self.attribute
     }
 
-    /// The attribute's name in MQSC. For attributes that are newer than [`Attribute`], it differs from the variant's.
+    /// Returns the attribute's MQSC keyword. For attributes added after [`Attribute`] was released, it
+    /// differs from the variant's keyword.
     pub fn word(&self) -> &'static str {
         self.word
     }
 
-    /// Whether a word that gives this row's variant means this row.
+    /// Returns `true` if `word` names this row, given that it maps to the row's `Attribute` variant.
+    /// Attributes added later reuse the variant of another keyword.
     pub(crate) fn is_spelt(&self, word: &str) -> bool {
         if is_added(self.word) || is_added(word) { self.word == word } else { true }
     }
 
-    /// The number of the attribute in MQINQ, MQSET and PCF.
+    /// Returns the attribute's selector in MQINQ, MQSET and PCF.
     pub fn selector(&self) -> Option<i32> {
         (self.selector != UNNUMBERED).then_some(self.selector)
     }
 
-    /// What values it has.
+    /// Returns the type and range of the attribute's values.
     pub fn values(&self) -> ValueType {
         self.values
     }
 
-    /// Whether it has an effect.
+    /// Returns whether the attribute has an effect.
     pub fn effect(&self) -> Effect {
         self.effect
     }
 
-    /// Whether its value is shown to nobody: a password.
+    /// Returns `true` if the value is a password that is never displayed.
     pub fn is_secret(&self) -> bool {
         self.secret
     }
 
-    /// Whether the verb may name it.
+    /// Returns `true` if the attribute may be used with `verb`.
     pub fn allows(&self, verb: Verb) -> bool {
         self.verbs.contains(&verb)
     }
 
-    /// The value of a new queue manager's default object; none if it cannot be set.
+    /// Returns the value that the default object has in a new queue manager. Returns `None` for read-only
+    /// attributes and others without a default.
     pub fn default_value(&self) -> Option<Value> {
         Some(match self.default {
             Initial::Supplied => return None,
@@ -293,12 +299,13 @@ impl Row {
         })
     }
 
-    /// The value as a number, as MQINQ and PCF give it, unless it is characters there.
+    /// Returns the value as MQINQ and PCF report it, if they report it as an integer.
     pub fn number(&self, value: &Value) -> Option<i32> {
         self.values.number(value)
     }
 
-    /// The value as characters, as MQINQ and PCF give it: padded with blanks to the fixed length. A secret is masked.
+    /// Returns the value as MQINQ and PCF report a string, padded with blanks to its fixed length. Secrets
+    /// are masked.
     pub fn characters(&self, value: &Value) -> Option<Vec<u8>> {
         let (text, length) = match (self.values, value) {
             (ValueType::Text { max }, Value::Text(text)) if self.secret && !text.is_empty() => {
@@ -308,29 +315,29 @@ impl Row {
             (ValueType::Name, Value::Name(name)) => return Some(name.0.as_bytes().to_vec()),
             _ => return None,
         };
-        // ISO 8859-1 where it can be: the code page that a queue manager of ours has unless it is told another.
+        // Encode as ISO 8859-1, the queue manager's default code page. Other characters become `?`.
         let mut bytes: Vec<u8> = text.chars().map(|c| u8::try_from(c).unwrap_or(b'?')).collect();
         bytes.resize(length, b' ');
         Some(bytes)
     }
 
-    /// The value that a number of MQSET or PCF stands for.
+    /// Converts an MQSET or PCF integer to a value.
     pub fn value_from_number(&self, number: i32) -> Result<Value, ValueError> {
         self.values.value_from_number(number)
     }
 
-    /// The value that characters of MQSET or PCF stand for.
+    /// Converts an MQSET or PCF string to a value.
     pub fn value_from_characters(&self, characters: &[u8]) -> Result<Value, ValueError> {
         let text: String = characters.iter().map(|byte| char::from(*byte)).collect();
         self.values.read_one(text.trim_end_matches([' ', '\0']), true)
     }
 
-    /// The word that stands for a number, if one does.
+    /// Returns the keyword for a special integer value, if it has one.
     pub fn word_of(&self, number: i32) -> Option<Keyword> {
         self.values.word_of(number)
     }
 
-    /// Whether the value fits.
+    /// Validates a value for this attribute.
     pub fn check(&self, value: &Value) -> Result<(), ValueError> {
         self.values.check(value)?;
         match (self.values, value) {
@@ -341,14 +348,14 @@ impl Row {
         }
     }
 
-    /// Whether the text takes effect through a fixed-length field, of a trigger message or as a user id. A substituted or
-    /// cut character would name another program or user there.
+    /// Returns `true` if the text is used in a fixed-length field, either in a trigger message or as a user
+    /// id. A substituted or truncated character would name a different program or user there.
     fn is_copied_to_a_field(&self) -> bool {
         use Attribute::{APPLICID, CLNTUSER, ENVRDATA, MCAUSER, TRIGDATA, USERDATA};
         matches!(self.attribute, APPLICID | CLNTUSER | ENVRDATA | MCAUSER | TRIGDATA | USERDATA)
     }
 
-    /// The value of the words between the parentheses.
+    /// Parses the words between the parentheses into a value.
     pub(crate) fn read(&self, words: &[Word]) -> Result<Value, ValueError> {
         if let ValueType::List { of, max } = self.values {
             if words.len() > max {
@@ -379,7 +386,8 @@ impl Row {
 }
 
 impl ValueType {
-    /// Choices that [`Keyword`] has no variant for, because that enum is exhaustive in a released API. They are held as text.
+    /// Returns the choices that have no [`Keyword`] variant, because that enum is exhaustive and part of the
+    /// released API. They are stored as text.
     pub(crate) fn added_words(&self) -> &'static [(&'static str, i32)] {
         match *self {
             channel::COMPRESSION => &[("LZ4FAST", 16), ("LZ4HIGH", 32)],
@@ -447,7 +455,7 @@ impl ValueType {
         if digits.is_empty() || !digits.bytes().all(|b| b.is_ascii_digit()) {
             return Err(ValueError::NotNumber { value: text.to_owned() });
         }
-        // Digits that are no i32 are a number out of range all the same.
+        // Digits that overflow an `i32` are reported as out of range.
         text.parse().map_err(|_| self.out_of_range(text.to_owned()))
     }
 
@@ -502,14 +510,15 @@ impl ValueType {
         }
     }
 
-    /// The word that stands for a number, if one does.
+    /// Returns the keyword for a special integer value, if it has one.
     pub(crate) fn word_of(&self, number: i32) -> Option<Keyword> {
         let Self::Int { words, .. } = *self else { return None };
         words.iter().find(|(_, known)| *known == number).map(|(keyword, _)| *keyword)
     }
 }
 
-/// Checks that text survives a field of `max` bytes, which is held in ISO 8859-1 and may be written in UTF-8.
+/// Checks that `text` fits unchanged in a field of `max` bytes. The field is stored as ISO 8859-1 and may be
+/// written as UTF-8.
 fn fits_a_field(text: &str, max: usize) -> Result<(), ValueError> {
     if let Some(found) = text.chars().find(|character| u8::try_from(*character).is_err()) {
         let allowed = "the characters of ISO 8859-1".to_owned();

@@ -1,4 +1,4 @@
-//! The value of an attribute. Whether it fits is for the attribute's row to say.
+//! Attribute values and their errors. A value is validated by its attribute's table row.
 
 use mq_wire::{NameError, ObjectName};
 
@@ -7,86 +7,86 @@ use crate::words::Keyword;
 /// The value of an attribute.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value {
-    /// A number. Words that stand for a number, such as NOLIMIT, are this number.
+    /// An integer. A keyword for a special value, such as NOLIMIT, is stored as its number.
     Int(i32),
     /// Text without trailing blanks.
     Text(String),
-    /// One of the words of the attribute.
+    /// One of the attribute's keywords.
     Keyword(Keyword),
-    /// One of a pair of words such as SHARE (true) and NOSHARE.
+    /// A flag, such as SHARE (`true`) or NOSHARE (`false`).
     Flag(bool),
     /// The name of an object, or blank.
     Name(ObjectName),
-    /// Several values.
+    /// A list of values.
     List(Vec<Value>),
 }
 
-/// A value that does not fit its attribute.
+/// An invalid attribute value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ValueError {
-    /// Not a number where one belongs.
+    /// The value is not a number.
     #[error("{value:?} is not a number")]
     NotNumber {
-        /// The text.
+        /// The offending value.
         value: String,
     },
-    /// A number outside of the range.
+    /// The number is out of range.
     #[error("{value} is not in the range {min} to {max}")]
     Range {
-        /// The text.
+        /// The offending value.
         value: String,
-        /// The least that is allowed.
+        /// The minimum allowed value.
         min: i32,
-        /// The most that is allowed.
+        /// The maximum allowed value.
         max: i32,
     },
-    /// A word that the attribute does not know.
+    /// The value is not one of the attribute's keywords.
     #[error("{value:?} is not one of {allowed}")]
     NotChoice {
-        /// The text.
+        /// The offending value.
         value: String,
-        /// The words that are allowed.
+        /// The allowed keywords, separated by commas.
         allowed: String,
     },
-    /// Text that is too long.
+    /// The text is too long.
     #[error("{length} characters, but the limit is {max}")]
     Length {
-        /// The text.
+        /// The offending value.
         value: String,
-        /// How many characters it has.
+        /// The length of the value in characters.
         length: usize,
-        /// The most that fit.
+        /// The maximum length.
         max: usize,
     },
-    /// Text with a line end or a zero byte, which no script can hold.
+    /// The text contains a line break or a zero byte, which cannot be written in a script.
     #[error("the text contains a line break or a zero byte")]
     Control {
-        /// The text.
+        /// The offending value.
         value: String,
     },
-    /// Not a name.
+    /// The value is not a valid name.
     #[error(transparent)]
     Name(#[from] NameError),
-    /// Nothing between the parentheses.
+    /// The parentheses are empty.
     #[error("the parentheses are empty")]
     Empty,
-    /// More values than the attribute takes.
+    /// There are more values than the attribute accepts.
     #[error("{found} values, but at most {max} are allowed")]
     TooMany {
         /// The values, separated by commas.
         value: String,
-        /// How many there are.
+        /// The number of values given.
         found: usize,
-        /// How many there may be.
+        /// The maximum number of values.
         max: usize,
     },
-    /// A value of another type.
+    /// The value has the wrong type.
     #[error("the value has the wrong type")]
     WrongType,
 }
 
 impl ValueError {
-    /// The text that does not fit.
+    /// Returns the offending value as text.
     pub fn value(&self) -> &str {
         match self {
             Self::NotNumber { value }

@@ -1,4 +1,4 @@
-//! The verbs and nouns of the language, with their short forms, and which go together.
+//! The MQSC verbs and nouns, their abbreviations, and their valid combinations.
 
 use std::fmt;
 
@@ -6,22 +6,23 @@ use crate::kind::{Kinds, ObjectKind};
 
 macro_rules! verbs {
     ($($variant:ident = $word:literal $(, $short:literal)*;)+) => {
-        /// A verb of MQSC. Those that no [`Command`](crate::Command) exists for are known, so that they can be named.
+        /// An MQSC verb. Verbs without their own [`Command`](crate::Command) variant are included so that
+        /// messages can name them.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
         pub enum Verb {
             $(#[doc = concat!("`", $word, "`")] $variant),+
         }
 
         impl Verb {
-            /// Every word, in full.
+            /// The full keywords of all verbs.
             pub(crate) const WORDS: &'static [&'static str] = &[$($word),+];
 
-            /// The word in full.
+            /// Returns the full keyword.
             pub const fn word(self) -> &'static str {
                 match self { $(Self::$variant => $word),+ }
             }
 
-            /// The verb with this spelling, upper case; only the documented short forms exist.
+            /// Parses an upper-case verb. Only the documented abbreviations are accepted.
             pub fn from_word(word: &str) -> Option<Self> {
                 match word {
                     $($word $(| $short)* => Some(Self::$variant),)+
@@ -57,36 +58,36 @@ impl fmt::Display for Verb {
     }
 }
 
-/// A noun.
+/// An MQSC noun, which names the type of object that a command acts on.
 #[derive(Debug)]
 pub(crate) struct Noun {
-    /// The word in full.
+    /// The full keyword.
     pub(crate) word: &'static str,
-    /// Its short form; empty if it has none.
+    /// The abbreviation, or an empty string if there is none.
     short: &'static str,
-    /// The verbs that go with it in MQ.
+    /// The verbs that IBM MQ accepts with this noun.
     pub(crate) verbs: &'static [Verb],
-    /// The kinds that it covers.
+    /// The object kinds that the noun covers.
     pub(crate) kinds: Kinds,
-    /// How long a name may be; 0: it has no name.
+    /// The maximum length of the object name, or 0 if the noun takes no name.
     pub(crate) name_length_max: usize,
 }
 
 impl Noun {
-    /// The words of those that go with a verb.
+    /// Returns the keywords of the nouns that `verb` accepts.
     pub(crate) fn words_for(verb: Verb) -> Vec<&'static str> {
         NOUNS.iter().filter(|noun| noun.verbs.contains(&verb)).map(|noun| noun.word).collect()
     }
 
-    /// The noun with this spelling, upper case.
+    /// Looks up a noun by its upper-case keyword or abbreviation.
     pub(crate) fn from_word(word: &str) -> Option<&'static Self> {
         NOUNS.iter().find(|noun| noun.word == word || (!noun.short.is_empty() && noun.short == word))
     }
 }
 
-/// The verbs of a thing that is defined and that is all.
+/// The verbs for objects that can be defined but not started.
 const DEFINED: &[Verb] = &[Verb::Define, Verb::Alter, Verb::Delete, Verb::Display];
-/// The verbs of a thing that also runs.
+/// The verbs for objects that can also be started and stopped.
 const RUN: &[Verb] = &[Verb::Define, Verb::Alter, Verb::Delete, Verb::Display, Verb::Start, Verb::Stop];
 const SHOWN: &[Verb] = &[Verb::Display];
 
@@ -145,7 +146,7 @@ static NOUNS: &[Noun] = {
         noun("LSSTATUS", "", SHOWN, &[O::ListenerStatus], 48),
         noun("SVSTATUS", "", SHOWN, &[O::ServiceStatus], 48),
         noun("QMSTATUS", "", SHOWN, &[O::QueueManagerStatus], 0),
-        // What belongs to parts of MQ that are not offered: there is never anything to show.
+        // Nouns of unsupported MQ features. DISPLAY never finds anything for them.
         noun("APSTATUS", "", SHOWN, &[], 48),
         noun("AUTHSERV", "", SHOWN, &[], 0),
         noun("CLUSQMGR", "", SHOWN, &[], 48),

@@ -1,5 +1,5 @@
-//! The words of the language, each written once: attributes and the keywords that stand as values. What a word may
-//! be used for is in `table`.
+//! The MQSC vocabulary: attribute names and value keywords, each listed once. `table` defines where each may
+//! be used.
 
 use std::fmt;
 
@@ -11,17 +11,17 @@ macro_rules! words {
         pub enum $name { $($word),+ }
 
         impl $name {
-            /// Every word.
+            /// All variants, in alphabetical order.
             pub const WORDS: &'static [Self] = &[$(Self::$word),+];
 
-            /// The word as it is written and printed.
+            /// Returns the MQSC spelling.
             pub const fn word(self) -> &'static str {
                 match self {
                     $(Self::$word => stringify!($word),)+
                 }
             }
 
-            /// The word with this spelling, upper case.
+            /// Parses an upper-case MQSC spelling.
             pub fn from_word(text: &str) -> Option<Self> {
                 match text {
                     $(stringify!($word) => Some(Self::$word),)+
@@ -45,7 +45,7 @@ macro_rules! words {
 }
 
 words! {
-    /// An attribute of an object. Spelt as in MQSC, so that a search finds the word everywhere.
+    /// An attribute of an object. Variants use the MQSC spelling so that one text search finds every use.
     pub enum Attribute {
         ACCTCONO ACCTINT ACCTMQI ACCTQ ACTIVREC ACTVCONO ACTVTRC ADDRESS ADDRLIST ADOPTCTX AFFINITY ALTDATE ALTTIME
         AMQPKA APPLDESC APPLICID APPLTAG APPLTYPE ASTATE AUTHADD AUTHENMD AUTHLIST AUTHOREV AUTHORMD AUTHRMV BACKLOG
@@ -80,7 +80,7 @@ words! {
 }
 
 words! {
-    /// A keyword that stands as a value.
+    /// A keyword that is used as an attribute value.
     pub enum Keyword {
         ACTIVE ADMIN ALL ALLADM ALLAVAIL ALLDUR ALLMQI ALTMCA ALTUSR ANON ANY API ASPARENT ASPUB ASQDEF ASQMGR ASYNC
         AUTHINFO AUTO BESTEF BINDING BLOCK BROWSE CELL CHANNEL CHAR CHG CHINIT CICS CLNTCONN CLR CLUSRCVR CLUSSDR
@@ -98,8 +98,11 @@ words! {
     }
 }
 
-/// An attribute that [`Attribute`] has no variant for, because that enum is exhaustive in a released API. It is held under a
-/// variant that its kinds of objects do not otherwise have. Stored definitions contain that variant, so it never changes.
+/// An attribute that has no [`Attribute`] variant of its own, because that enum is exhaustive and part of the
+/// released API.
+///
+/// It is stored under a variant that its object kinds do not otherwise use. Stored definitions contain that
+/// variant, so the mapping must never change.
 pub(crate) type Added = (&'static str, Attribute);
 
 macro_rules! added {
@@ -127,17 +130,19 @@ added! {
     SOCKET = SUBLEVEL;
 }
 
-/// Returns whether the word names an [`Added`] attribute.
+/// Returns `true` if `word` names an [`Added`] attribute.
 pub(crate) fn is_added(word: &str) -> bool {
     ADDED.iter().any(|(added, _)| *added == word)
 }
 
-/// Other spellings of attributes.
+/// Alternative spellings of attributes.
 const SYNONYMS: &[(&str, Attribute)] = &[("TARGQ", Attribute::TARGET)];
 
 impl Attribute {
-    /// The attribute that a word of a command names, with `false` for the negated form of a pair such as SHARE and
-    /// NOSHARE. The word is upper case. Whether the attribute is such a pair is for its row to say.
+    /// Looks up the attribute that an upper-case word names. The `bool` is `false` for a negated form such as
+    /// NOSHARE.
+    ///
+    /// The attribute's row determines whether negation is allowed.
     pub(crate) fn spelt(word: &str) -> Option<(Self, bool)> {
         let other = || {
             SYNONYMS.iter().chain(ADDED).find(|(other, _)| *other == word).map(|(_, attribute)| *attribute)

@@ -1,4 +1,5 @@
-//! What the nodes share besides the store's files, and what operators do to a schema.
+//! Shared state other than the store's files (node reports and shared files), and operator actions on a
+//! schema.
 
 use std::time::Duration;
 
@@ -7,20 +8,21 @@ use store::mirror::{EMPTY_CHECKSUM, Head, MirrorError};
 use crate::Database;
 use crate::database::{Failure, NO_REPLICA};
 
-/// What a node has last reported.
+/// The latest status report of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NodeRow {
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Its report, which this crate does not interpret.
+    /// The report text, which is opaque to this crate.
     pub report: String,
     /// The age of the report, by the database's clock.
     pub age: Duration,
 }
 
 impl Database {
-    /// Stores this node's report. It forgets the earlier sessions of this node, and nodes that have been silent for a day.
+    /// Stores this node's status report. Also deletes the stale reports of this node's earlier sessions, and
+    /// any report older than a day.
     pub fn report(&self, report: &str, silent_after: Duration) -> Result<(), MirrorError> {
         let sql = "WITH gone AS (DELETE FROM node WHERE pid <> pg_backend_pid() AND (reported_at < now() - interval '1 day' \
                  OR name = $1 AND (reported_at < now() - make_interval(secs => $3) \
@@ -32,7 +34,7 @@ impl Database {
         Ok(())
     }
 
-    /// Removes this connection's report.
+    /// Deletes this connection's status report.
     pub fn leave(&self) -> Result<(), MirrorError> {
         let sql = "DELETE FROM node WHERE pid = pg_backend_pid() RETURNING set_config('synchronous_commit', 'local', true)";
         self.query(sql, &[])?;
@@ -50,7 +52,7 @@ impl Database {
         Ok(self.query(sql, &[])?.into_iter().map(node).collect::<Result<_, Failure>>()?)
     }
 
-    /// Fails if the database's settings, or the lack of a replica, would keep a commit from counting.
+    /// Fails if commits would not be durable, because of the database's settings or a missing replica.
     pub fn check_durability(&self) -> Result<(), MirrorError> {
         self.require_durability()?;
         if !self.options.is_replicated_externally
@@ -61,13 +63,14 @@ impl Database {
         Ok(())
     }
 
-    /// Returns the content of a shared file, if there is one.
+    /// Returns the content of a shared file, or `None` if it does not exist.
     pub fn shared_file(&self, name: &str) -> Result<Option<String>, MirrorError> {
         let rows = self.query("SELECT content FROM shared_file WHERE name = $1", &[&name])?;
         Ok(rows.first().map(|row| row.try_get(0)).transpose().map_err(Failure::from)?)
     }
 
-    /// Durably replaces a shared file, if its content is still `expected` or already `content`. Returns whether it was.
+    /// Durably writes a shared file if it is absent, or if its content is still `expected` or already
+    /// `content`. Returns `true` if it was written.
     pub fn replace_shared_file(
         &self,
         name: &str,
@@ -80,7 +83,7 @@ impl Database {
         Ok(!self.commit(sql, &[&name, &expected, &content], &mut || {})?.is_empty())
     }
 
-    /// Deletes about 16 MiB of the extents of removed files. Returns whether there was anything to do.
+    /// Deletes about 16 MiB of the extents of removed files. Returns `false` if there was nothing to delete.
     pub fn collect_garbage(&self) -> Result<bool, MirrorError> {
         let sql = "WITH oldest AS (SELECT min(file) AS file FROM garbage), \
              first AS (SELECT min(start) AS start FROM extent WHERE file = (SELECT file FROM oldest)), \
@@ -92,14 +95,15 @@ impl Database {
         Ok(!self.query(sql, &[])?.is_empty())
     }
 
-    /// Asks the holder of the lease in `seen` to hand it to `successor`. Returns whether it still held the lease.
+    /// Requests that the lease holder in `seen` transfer the lease to `successor`. Returns `false` if that
+    /// node has lost the lease.
     pub fn request_switch(&self, seen: &Head, successor: &str) -> Result<bool, MirrorError> {
         let sql = "UPDATE head SET successor = $1 WHERE epoch = $2 AND holder IS NOT NULL RETURNING true";
         Ok(!self.commit(sql, &[&successor, &seen.epoch.cast_signed()], &mut || {})?.is_empty())
     }
 
-    /// Accepts the database's content as it is, although later writes may have been lost. It fences the holder, and makes
-    /// the next start take a new identity.
+    /// Accepts the database's current content, although later writes may have been lost. This fences the
+    /// lease holder and makes the next start create a new store identity.
     pub fn accept_restore(&self) -> Result<(), MirrorError> {
         let sql = "WITH accepted AS (UPDATE head SET state = 'live', epoch = epoch + 1, holder = NULL, successor = NULL, \
                  restored_at = greatest(restored_at + 1, (extract(epoch FROM now()) * 1000)::bigint) \

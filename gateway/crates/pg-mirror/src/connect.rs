@@ -20,7 +20,7 @@ use crate::servers::Server;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-/// Remedies for errors that the client library reports only as text.
+/// Pairs of error text and remedy, for errors that the client library reports only as text.
 const HINTS: [(&str, &str); 3] = [
     ("password missing", "; set [ha] password_file"),
     ("not signed by a trusted CA", "; set [ha] ca_file to the CA of the server's certificate"),
@@ -32,7 +32,8 @@ const HINTS: [(&str, &str); 3] = [
 pub(crate) struct Session {
     pub(crate) client: Client,
     statements: HashMap<&'static str, Statement>,
-    /// The last warning. A commit whose wait for a replica is cancelled succeeds with nothing but a warning.
+    /// The most recent warning from the server. If a commit's wait for a replica is cancelled, the commit
+    /// succeeds and this warning is the only sign.
     warning: Arc<Mutex<Option<String>>>,
     _connection: JoinSet<()>,
 }
@@ -46,13 +47,14 @@ impl Session {
         Ok(self.statements.entry(sql).or_insert(statement).clone())
     }
 
-    /// Takes the warning that has arrived since the last call.
+    /// Takes the warning received since the last call, if any.
     pub(crate) fn take_warning(&self) -> Option<String> {
         self.warning.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 }
 
-/// Tries all servers at once, so that one that hangs delays nothing. The error says what is wrong with each.
+/// Connects to the primary. All servers are tried concurrently, so that an unresponsive one causes no delay.
+/// The error lists each server's failure.
 pub(crate) async fn primary(
     options: &Arc<Options>,
     connector: Option<&Connector>,
@@ -111,7 +113,7 @@ async fn open(options: &Options, connector: Option<Connector>, server: &Server) 
             }
         }
     };
-    // These override whatever the role or the database sets.
+    // These override any settings of the role or the database.
     let settings = "SELECT pg_is_in_recovery(), set_config('search_path', quote_ident($1), false), \
          set_config('lock_timeout', $2, false), set_config('statement_timeout', '0', false), \
          set_config('client_min_messages', 'warning', false), \
@@ -132,7 +134,7 @@ where
     let (warning, mut task) = (Arc::<Mutex<Option<String>>>::default(), JoinSet::new());
     let last = Arc::clone(&warning);
     task.spawn(async move {
-        // A notice is returned here before the responses that follow it reach the client.
+        // A notice is delivered here before the client receives the responses that follow it.
         while let Some(Ok(message)) = std::future::poll_fn(|context| connection.poll_message(context)).await {
             if let AsyncMessage::Notice(notice) = message
                 && [SqlState::WARNING, SqlState::ADMIN_SHUTDOWN].contains(notice.code())
@@ -144,7 +146,7 @@ where
     Ok(Session { client, statements: HashMap::new(), warning, _connection: task })
 }
 
-/// Returns an error with its causes, or just the server's message.
+/// Formats an error with its causes. For a server error, returns only the server's message.
 pub(crate) fn describe(error: &(dyn Error + 'static)) -> String {
     if let Some(from_server) = error.downcast_ref().and_then(tokio_postgres::Error::as_db_error) {
         return from_server.message().to_owned();

@@ -1,4 +1,4 @@
-//! One connection to a gateway's schema: deadlines, reconnection, and the rules that make a commit count as durable.
+//! A connection to a gateway's schema, with deadlines, reconnection, and the checks that a commit is durable.
 
 use std::fmt;
 use std::io;
@@ -14,29 +14,29 @@ use tokio_postgres::types::ToSql;
 use crate::Servers;
 use crate::connect::{self, Session};
 
-/// A TLS handshake and a SCRAM login take several round trips and some processor time.
+/// The minimum connect timeout. A TLS handshake and a SCRAM login take several round trips and some CPU time.
 const CONNECT_TIME_MIN: Duration = Duration::from_secs(2);
 
 pub(crate) type Parameters<'a> = &'a [&'a (dyn ToSql + Sync)];
 
-/// How to reach a gateway's schema.
+/// The options for connecting to a gateway's schema.
 #[derive(Clone)]
 pub struct Options {
-    /// The connection string.
+    /// The parsed connection string.
     pub servers: Servers,
-    /// Returns the current password. It is called for each connection.
+    /// A callback that returns the current password. It is called for each connection.
     pub password: Option<Arc<dyn Fn() -> Vec<u8> + Send + Sync>>,
-    /// The files for TLS. They are read for each connection.
+    /// The TLS files. They are read for each connection.
     pub certificates: mqe_tls::Files,
-    /// The schema.
+    /// The schema name.
     pub schema: String,
-    /// The gateway's name. The schema of another gateway is refused.
+    /// The gateway's name. A schema that belongs to another gateway is rejected.
     pub gateway: String,
     /// This node's name.
     pub node: String,
-    /// Whether the storage below PostgreSQL is replicated, so that it needs no synchronous replica.
+    /// Whether PostgreSQL's storage is replicated, so that no synchronous replica is required.
     pub is_replicated_externally: bool,
-    /// The time allowed for each statement. Connecting may take as long, and at least two seconds.
+    /// The timeout for each statement. It is also the connect timeout, with a minimum of two seconds.
     pub timeout: Duration,
 }
 
@@ -46,17 +46,18 @@ impl fmt::Debug for Options {
     }
 }
 
-/// A gateway's schema. It connects when it is first used and after each failure, and runs one call at a time.
+/// A handle to a gateway's schema. It connects on first use and after each failure, and runs one call at a
+/// time.
 #[derive(Debug)]
 pub struct Database {
     pub(crate) options: Arc<Options>,
     connector: Option<mqe_tls::Connector>,
     session: Mutex<Option<Session>>,
-    /// It is `None` only while it is dropped.
+    /// The runtime that drives the connection. `None` only during drop.
     runtime: Option<Runtime>,
 }
 
-/// Why a call failed.
+/// The error of a database call.
 #[derive(Debug)]
 pub(crate) enum Failure {
     Postgres(tokio_postgres::Error),
@@ -99,7 +100,7 @@ impl From<Failure> for MirrorError {
 }
 
 impl Database {
-    /// Prepares a connection, without connecting yet.
+    /// Creates a handle without connecting yet.
     pub fn new(options: Options) -> io::Result<Self> {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         let runtime = runtime.worker_threads(1).thread_name("postgres").enable_io().enable_time().build()?;
@@ -111,7 +112,8 @@ impl Database {
         })
     }
 
-    /// Uses a connector for the files of [`Options::certificates`]. It keeps the last valid ones while they are broken.
+    /// Sets the connector to use for [`Options::certificates`]. A connector keeps the last valid files while
+    /// the current ones are invalid.
     #[doc(hidden)]
     #[must_use]
     pub fn with_connector(mut self, connector: Option<mqe_tls::Connector>) -> Self {
@@ -127,7 +129,7 @@ impl Database {
         })
     }
 
-    /// Runs a statement, and succeeds only if its commit would survive the loss of a machine.
+    /// Runs a statement, and succeeds only if its commit would survive the loss of a host.
     pub(crate) fn commit(
         &self,
         sql: &'static str,
@@ -137,8 +139,8 @@ impl Database {
         self.run(async |session| {
             let (statement, check) = (session.prepare(sql).await?, session.prepare(DURABILITY).await?);
             let external: Parameters<'_> = &[&self.options.is_replicated_externally];
-            // Switching replication off releases a waiting commit without a warning, so the settings are checked after
-            // it. Both statements are sent at once.
+            // Disabling replication releases a waiting commit without a warning, so check the settings after
+            // the commit. Both statements are pipelined.
             let (rows, checked, ()) = tokio::join!(
                 biased;
                 session.client.query(&statement, parameters),
@@ -154,7 +156,8 @@ impl Database {
         })
     }
 
-    /// Fails unless the settings make commits durable, so that a write which cannot count is not even tried.
+    /// Fails unless the settings make commits durable, so that a write that cannot be durable is not
+    /// attempted.
     pub(crate) fn require_durability(&self) -> Result<(), Failure> {
         self.query(DURABILITY, &[&self.options.is_replicated_externally]).map(drop)
     }
@@ -184,7 +187,8 @@ impl Database {
                 },
             };
             match tokio::time::timeout(timeout, work(&mut session)).await {
-                // After other errors the server may no longer be the primary.
+                // Drop the session after any error except a lock timeout, because the server may have stopped
+                // being the primary.
                 Ok(Err(failure)) if !failure.is(&SqlState::LOCK_NOT_AVAILABLE) => (None, Err(failure)),
                 Ok(outcome) => (Some(session), outcome),
                 Err(_) => {
@@ -199,7 +203,7 @@ impl Database {
         outcome
     }
 
-    /// Explains a statement that has not returned, if the cause is a missing replica.
+    /// Returns an explanation for a statement that timed out, if the cause is a missing replica.
     async fn diagnose(&self) -> Option<String> {
         let session =
             connect::primary(&self.options, self.connector.as_ref(), self.options.timeout).await.ok()?;
@@ -214,7 +218,7 @@ pub(crate) const NO_REPLICA: &str =
     "PostgreSQL is waiting for a synchronous replica; start one, and see pg_stat_replication on the primary";
 
 impl Drop for Database {
-    /// A plain drop would panic inside an async task.
+    /// Shuts the runtime down in the background, because a plain drop would panic inside an async task.
     fn drop(&mut self) {
         self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
     }

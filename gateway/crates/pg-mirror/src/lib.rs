@@ -1,7 +1,8 @@
-//! A [`store::mirror::Mirror`] in PostgreSQL, and what else the nodes of a gateway share there (mirror.md).
+//! A PostgreSQL implementation of [`store::mirror::Mirror`], and the other state that a gateway's nodes share
+//! in the database. See `gateway/docs/internals/mirror.md`.
 //!
-//! All calls block, so they must not be made from an async task. Each has a deadline of its own, because
-//! `statement_timeout` does not end a wait for a replica.
+//! All calls block, so they must not be made from an async task. Each call has a client-side deadline,
+//! because `statement_timeout` does not interrupt a wait for a replica.
 
 mod cluster;
 mod connect;

@@ -1,4 +1,4 @@
-//! The schema, and the statements behind [`Mirror`].
+//! Schema creation, and the SQL statements that implement [`Mirror`].
 
 use std::borrow::Cow;
 
@@ -19,21 +19,23 @@ const STATES: [(State, &str); 4] = [
     (State::Retired, "retired"),
 ];
 
-/// Ends the sessions that hold the lock on the head. Their commits have an unknown outcome, which their senders expect.
+/// Terminates the sessions that hold the lock on `head`. Their commits get an unknown outcome, which their
+/// clients already handle.
 const END_BLOCKERS: &str = "SELECT pg_terminate_backend(pid) FROM (SELECT DISTINCT pid FROM pg_locks \
      WHERE relation = 'head'::regclass AND mode IN ('RowShareLock', 'RowExclusiveLock') AND granted \
      AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) \
      AND pid <> pg_backend_pid()) AS blockers";
 
 impl Database {
-    /// Whether the schema has been created.
+    /// Returns `true` if the schema has been created.
     pub fn exists(&self) -> Result<bool, MirrorError> {
-        // Unlike the search path, a qualified name fails in a schema that the role may not use.
+        // Use a qualified name, which raises an error if the role may not use the schema. The search path
+        // would silently skip it.
         let sql = "SELECT WHERE to_regclass(quote_ident($1) || '.head') IS NOT NULL";
         Ok(!self.query(sql, &[&self.options.schema])?.is_empty())
     }
 
-    /// Creates the schema with an empty store, unless it exists.
+    /// Creates the schema with an empty store, unless it already exists.
     pub fn create(&self, state: State) -> Result<(), MirrorError> {
         if self.exists()? {
             return Ok(());
@@ -56,7 +58,8 @@ impl Database {
             let (before, after): (&str, &str) = (row.try_get(0)?, row.try_get(1)?);
             Ok(session.client.batch_execute(&[before, include_str!("schema.sql"), after].join("\n")).await?)
         });
-        // Another node may have been first. Nothing relies on this commit before a lease is taken, which waits for it.
+        // Another node may have created it first. This commit need not be durable yet, because taking a lease
+        // waits for it.
         created.or_else(|failure| if self.exists()? { Ok(()) } else { Err(failure.into()) })
     }
 
@@ -93,7 +96,7 @@ impl Database {
         self.head_of(rows.first().ok_or_else(|| Failure::Other(empty()))?)
     }
 
-    /// Commits a change of the head that takes precedence over the holder's steps.
+    /// Commits a change to `head` that takes precedence over the lease holder's steps.
     pub(crate) fn overrule(
         &self,
         sql: &'static str,
@@ -103,7 +106,7 @@ impl Database {
         self.ending_blockers(|| self.commit(sql, parameters, &mut || {}))
     }
 
-    /// Runs a change of the head. If other sessions hold its lock, ends them and runs it again.
+    /// Runs a change to `head`. If other sessions hold its lock, terminates them and retries once.
     fn ending_blockers(&self, change: impl Fn() -> Result<Vec<Row>, Failure>) -> Result<Vec<Row>, Failure> {
         match change() {
             Err(failure) if failure.is(&SqlState::LOCK_NOT_AVAILABLE) => {
@@ -146,7 +149,7 @@ impl Mirror for Database {
         let [file, offset, end] = [file, offset, offset + length].map(u64::cast_signed);
         let mut content = Vec::new();
         for row in self.query(sql, &[&file, &offset, &end])? {
-            // The extents of a removed file are deleted piece by piece.
+            // Stop at a gap. The extents of a removed file are deleted incrementally.
             if row.try_get::<_, i64>(0).map_err(Failure::from)? != offset + content.len() as i64 {
                 break;
             }
@@ -214,7 +217,8 @@ impl Mirror for Database {
             "UPDATE head SET state = $1 WHERE store = $2 AND restored_at = $3 AND epoch = $4 RETURNING true";
         let [store, restored_at, epoch] = [seen.store, seen.restored_at, seen.epoch].map(u64::cast_signed);
         let parameters: Parameters<'_> = &[&name_of(state), &store, &restored_at, &epoch];
-        // A rolled-back database is marked even if it is not replicated, because that only keeps nodes from serving.
+        // Mark a rolled-back database even without replication, because the mark only stops nodes from
+        // serving.
         let rows = match state {
             State::RolledBack => self.ending_blockers(|| self.query(sql, parameters))?,
             _ => self.overrule(sql, parameters)?,

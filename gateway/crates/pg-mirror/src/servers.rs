@@ -1,4 +1,4 @@
-//! The connection string: which servers to try, and how.
+//! Parses the connection string into the servers to try and their TLS modes.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -9,7 +9,7 @@ use tokio_postgres::config::{Host, LoadBalanceHosts, SslMode, TargetSessionAttrs
 
 const DEFAULT_PORT: u16 = 5432;
 
-/// A connection string in libpq's key/value or URL form. It never holds a password.
+/// A connection string in libpq's key/value or URL form. It never contains a password.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Servers {
     text: String,
@@ -24,29 +24,29 @@ pub(crate) struct Server {
     pub(crate) port: u16,
 }
 
-/// Why a connection string cannot be used. It never quotes a value, which may be a password.
+/// An invalid connection string. The message never quotes a value, which could be a password.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectionStringError {
-    /// It cannot be parsed.
+    /// The string cannot be parsed.
     #[error(
         "expected a connection string such as \"host=db1,db2 user=gate dbname=mqe\"; the keys are host, hostaddr, \
          port, user, dbname, options, application_name, channel_binding and sslmode (disable, require or verify-full), \
          and certificates are set with ca_file, cert_file and key_file"
     )]
     Syntax,
-    /// It holds a password.
+    /// The string contains a password.
     #[error("the connection string must not contain the password; use password_file")]
     Password,
-    /// It lacks a key.
+    /// A required key is missing.
     #[error("the connection string needs a {0}")]
     Missing(&'static str),
-    /// Its lists do not match.
+    /// The number of ports or host addresses does not match the number of hosts.
     #[error(
         "the connection string needs one port or one for each host, and no hostaddr or one for each host"
     )]
     Lists,
-    /// It has an option that would have no effect.
+    /// The string has an option that would have no effect.
     #[error(
         "{0} is not supported: the gateway uses whichever host is the primary, with timeouts from lease_ms"
     )]
@@ -57,7 +57,7 @@ impl FromStr for Servers {
     type Err = ConnectionStringError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        // TLS is always verified, so these two modes are the same.
+        // TLS certificates are always verified, so `verify-full` and `require` are equivalent.
         let config = text.replace("sslmode=verify-full", "sslmode=require").parse::<Config>();
         let config = config.map_err(|_| ConnectionStringError::Syntax)?;
         if config.get_password().is_some() {
@@ -97,13 +97,15 @@ fn refuse_unsupported(config: &Config) -> Result<(), ConnectionStringError> {
 }
 
 impl Servers {
-    /// Whether the string turns TLS off.
+    /// Returns `true` if the string sets `sslmode=disable`.
     pub fn disables_tls(&self) -> bool {
         self.config.get_ssl_mode() == SslMode::Disable
     }
 
-    /// Whether a connection to `server` uses TLS. It never falls back to plain text: without an explicit mode, only a
-    /// server on this machine is reached without TLS, and only if no certificate files are configured.
+    /// Returns `true` if a connection to `server` uses TLS. There is never a fallback to plain text.
+    ///
+    /// Without an explicit mode, TLS is skipped only for a local server, and only if no certificate files are
+    /// configured.
     pub(crate) fn uses_tls(&self, server: &Server, has_certificates: bool) -> bool {
         let Host::Tcp(host) = &server.host else { return false };
         let address = server.address.or(host.parse().ok());

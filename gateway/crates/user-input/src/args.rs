@@ -1,4 +1,4 @@
-//! Handles near misses in a command line the same way for every option.
+//! Lenient command-line parsing, with the same corrections and suggestions for every option.
 
 use std::any::TypeId;
 use std::ffi::OsString;
@@ -10,8 +10,8 @@ use clap::{ArgMatches, Command};
 
 use crate::value;
 
-/// Parses a command line. Paths may start with `~`, choices may have any letter case, and the error for a number or an address
-/// gives the spelling that works.
+/// Parses a command line. Paths may start with `~`, and choices are case-insensitive. The error for an
+/// invalid number or address suggests a valid spelling.
 pub fn parse(command: Command, args: impl IntoIterator<Item = OsString>) -> Result<ArgMatches, clap::Error> {
     lenient(command).try_get_matches_from(args).map_err(|mut error| {
         if let Some(spelling) = spelling(&error) {

@@ -1,7 +1,8 @@
-//! Reads what users supply: text files, standard input, device lists and typed values.
+//! Reads user-supplied input: text files, standard input, device lists and option values.
 //!
-//! All text goes through [`decode`] or [`Lines`], which accept byte order marks, UTF-16, any line ending and Ctrl-Z, and
-//! enforce the size limit of a [`Kind`]. Errors never quote the input, because it may be a secret.
+//! All text passes through [`decode`] or [`Lines`], which accept byte order marks, UTF-16, any line ending
+//! and Ctrl-Z, and enforce the size limit of a [`Kind`]. Errors never quote the input, because it may be a
+//! secret.
 
 #[cfg(feature = "clap")]
 pub mod args;

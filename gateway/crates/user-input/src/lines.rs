@@ -9,15 +9,16 @@ use tokio::sync::mpsc;
 
 use crate::text::{BYTE_ORDER_MARK, CTRL_Z, Kind, ReadError, checked_size, detect, stdin, with_fallback};
 
-/// The lines of a stream, without their endings. The limit of the kind applies to each line.
+/// An iterator over the lines of a stream, without their endings. The size limit of the [`Kind`] applies to
+/// each line.
 ///
-/// Lines of [`Kind::MESSAGE`] keep bytes that are not UTF-8, and CR ends them only in input without any LF. Other lines are
-/// UTF-8.
+/// With [`Kind::MESSAGE`], lines keep bytes that are not UTF-8, and CR ends a line only if the input has no
+/// LF. All other kinds yield UTF-8.
 #[derive(Debug)]
 pub struct Lines<R> {
     input: BufReader<R>,
     kind: Kind,
-    /// Set for UTF-16.
+    /// The decoder, if the input is UTF-16.
     decoder: Option<Decoder>,
     has_started: bool,
     has_line_feed: bool,
@@ -27,7 +28,8 @@ pub struct Lines<R> {
 }
 
 impl Lines<File> {
-    /// Reads standard input. A script that is redirected from a file is refused at once if it is too large.
+    /// Creates a reader for standard input. A script that is redirected from a file is rejected immediately
+    /// if it is too large.
     pub fn of_stdin(kind: Kind) -> Result<Self, ReadError> {
         let file = stdin()?;
         if !kind.is_message() {
@@ -38,7 +40,7 @@ impl Lines<File> {
 }
 
 impl<R: Read> Lines<R> {
-    /// Reads any stream.
+    /// Creates a reader for any stream.
     pub fn new(input: R, kind: Kind) -> Self {
         Self {
             input: BufReader::new(input),
@@ -130,7 +132,7 @@ impl<R: Read> Iterator for Lines<R> {
     }
 }
 
-/// Reads standard input on a thread of its own, for async callers.
+/// Reads standard input on a dedicated thread, for async callers.
 pub fn stdin_lines(kind: Kind) -> Result<mpsc::Receiver<Result<Vec<u8>, ReadError>>, ReadError> {
     let (mut lines, (sender, receiver)) = (Lines::of_stdin(kind)?, mpsc::channel(2));
     std::thread::Builder::new().spawn(move || lines.try_for_each(|line| sender.blocking_send(line).ok()))?;

@@ -1,7 +1,9 @@
-//! Reads a list of devices and their tokens: `NAME TOKEN` lines, or CSV as spreadsheets and inventories export it.
+//! Parses a list of devices and their tokens, either `NAME TOKEN` lines or CSV exported from a spreadsheet or
+//! inventory.
 //!
-//! A header row chooses the columns. Without one, a row is a name and an optional token, and anything else is ambiguous.
-//! Errors give line numbers and never quote a cell, because any cell may be a token.
+//! A header row selects the columns. Without one, each row is a name and an optional token, and anything else
+//! is rejected as ambiguous. Errors give line numbers and never quote a cell, because any cell may be a
+//! token.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -10,18 +12,19 @@ use std::hash::Hash;
 use crate::Capped;
 
 const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
-/// The rows among which the header is sought.
+/// The number of leading rows that are searched for the header.
 const TITLE_ROWS_MAX: usize = 30;
 const DEVICES_MAX: usize = 2_000_000;
-/// Bounds the memory for a file that is not a list.
+/// The maximum line length, which bounds memory use for a file that is not a list.
 const LINE_BYTES_MAX: usize = 64 << 10;
-/// A last row, which an unclosed quotation mark would swallow. Decoded text has no zero byte.
+/// A sentinel that is appended as the last row. If it is not read back, a quotation mark was left open.
+/// Decoded text never contains a zero byte.
 const END: &str = "\0";
 
-/// Headings in lowercase, without punctuation.
+/// The headings of a device name column, in lower case and without punctuation.
 const NAME_HEADINGS: &str = "name names device devices devicename devicenames deviceid deviceids id clientid thingname iotcdeviceid \
     gerät geräte gerätename geräteid appareil dispositivo nom nombre nome naam";
-/// These name the device only if no other column does.
+/// Fallback headings, used only if no column matches `NAME_HEADINGS`.
 const OTHER_NAME_HEADINGS: &str =
     "serial serialnumber hostname thing things thingid registrationid deveui imei result";
 const TOKEN_HEADINGS: &str = "tokens secret password";
@@ -29,23 +32,23 @@ const TOTALS: &str = "total totals sum count summe gesamt";
 const UNKNOWN_HEADING: &str = "this could be a heading or a device; put the heading `name` first";
 const ADD_HEADER: &str = "add a header row that calls the columns `name` and, if there is one, `token`";
 
-/// A row of the list. It has no `Debug`, because of the token.
+/// A device from the list. It does not implement `Debug`, because it holds a token.
 #[expect(missing_debug_implementations, reason = "holds a secret")]
 pub struct Entry {
     /// The line on which the row starts.
     pub line: usize,
-    /// The device.
+    /// The device name.
     pub name: String,
-    /// Its token, if the row has one.
+    /// The device's token, if the row has one.
     pub token: Option<String>,
 }
 
-/// The rows of a list.
+/// A parsed device list.
 #[expect(missing_debug_implementations, reason = "holds secrets")]
 pub struct List {
     /// The devices, in the order of the file.
     pub entries: Vec<Entry>,
-    /// Says how the header row was understood, if there is one.
+    /// A description of how the header row was interpreted, if there is one.
     pub note: Option<String>,
 }
 
@@ -61,8 +64,8 @@ struct Header {
     token: Option<usize>,
 }
 
-/// Parses decoded text. `file` is the name for errors; `device` returns what identifies a device if its name is valid, and
-/// `check_token` validates a token.
+/// Parses decoded text. `file` is the name used in errors. `device` returns a device's unique key if its name
+/// is valid, and `check_token` validates a token.
 pub fn parse<D: Hash + Eq>(
     file: impl Display,
     text: &str,
@@ -129,12 +132,13 @@ pub fn parse<D: Hash + Eq>(
     if problems.count() > 0 { Err(problems) } else { Ok(List { entries, note }) }
 }
 
-/// Blanks comments, the rules under a table's headings, and Excel's `sep=` line, whose separator is returned, and appends [`END`].
+/// Blanks out comments, table ruler lines and Excel's `sep=` line, and appends [`END`]. Also returns the
+/// separator that `sep=` declared.
 fn without_comments(text: &str) -> Result<(String, Option<char>), (usize, String)> {
     let (mut kept, mut declared) = (String::with_capacity(text.len() + 2), None);
     for (number, line) in (1..).zip(text.lines()) {
         let start = line.trim_start().trim_start_matches('"');
-        // `#` alone heads a column of row numbers.
+        // A lone `#` is the heading of a row number column, not a comment.
         let is_comment =
             line.trim_start().strip_prefix('#').is_some_and(|rest| !rest.starts_with(SEPARATORS));
         let is_rule = line.contains("---") && line.chars().all(|c| "-+| \t".contains(c));
@@ -167,14 +171,15 @@ fn rows(text: &str, separator: char) -> impl Iterator<Item = Row> {
     })
 }
 
-/// Trims a cell, and removes the quotes that CSV does not: those after a blank, single ones, and Excel's `="007"`.
+/// Trims a cell, and removes the quotes that the CSV parser leaves: quotes after a blank, single quotes, and
+/// Excel's `="007"`.
 fn unquote(cell: &str) -> &str {
     let cell = cell.trim();
     let inside = |(open, close)| cell.strip_prefix(open)?.strip_suffix(close);
     [("\"", '"'), ("'", '\''), ("=\"", '"')].into_iter().find_map(inside).unwrap_or(cell)
 }
 
-/// Returns the first separator that directly follows a name.
+/// Guesses the separator from the first one that directly follows a name. Defaults to a comma.
 fn guess(text: &str) -> char {
     let after_name = |line: &str| {
         let line = line.trim_start_matches(' ');
@@ -197,7 +202,7 @@ fn has_digit(cell: &str) -> bool {
     cell.bytes().any(|byte| byte.is_ascii_digit())
 }
 
-/// Returns the positions of the headings that could be the device's name.
+/// Returns the indexes of the headings that could label the device name column.
 #[doc(hidden)]
 pub fn name_columns(headings: &[impl AsRef<str>]) -> Vec<usize> {
     let columns = |words| (0..headings.len()).filter(|at| is_one_of(words, headings[*at].as_ref())).collect();
@@ -205,13 +210,13 @@ pub fn name_columns(headings: &[impl AsRef<str>]) -> Vec<usize> {
     if best.is_empty() { columns(OTHER_NAME_HEADINGS) } else { best }
 }
 
-/// Returns whether a heading is that of the device's token.
+/// Returns `true` if a heading labels the token column.
 #[doc(hidden)]
 pub fn is_token_heading(text: &str) -> bool {
     heading(text).ends_with("token") || is_one_of(TOKEN_HEADINGS, text)
 }
 
-/// Explains an invalid name without quoting it.
+/// Returns the reason that a name is invalid, without quoting the name.
 fn invalid_because(name: &str) -> String {
     const ALLOWED: &str = "A-Z a-z 0-9 . _ % - :";
     match name.chars().find(|c| !c.is_ascii_alphanumeric() && !"._%-:".contains(*c)) {
@@ -222,7 +227,8 @@ fn invalid_because(name: &str) -> String {
     }
 }
 
-/// Whether two cells follow one naming scheme: a similar length, and the same few runs of letters, digits and punctuation.
+/// Returns `true` if two cells follow the same naming scheme, with a similar length and the same short
+/// sequence of character classes.
 fn looks_alike(name: &str, token: &str) -> bool {
     const RUNS_MAX: usize = 8;
     let runs = |cell: &str| {
@@ -254,7 +260,8 @@ impl Row {
     }
 }
 
-/// Finds the header: of the first rows that have a heading for names, the one with the most columns.
+/// Finds the header row. Among the leading rows that contain a name heading, it is the one with the most
+/// columns.
 fn find_header(
     text: &str,
     declared: Option<char>,
@@ -271,7 +278,7 @@ fn find_header(
     };
     let candidates = separators.into_iter().flat_map(|separator| {
         let is_header = move |row: &Row| {
-            // Blanks also separate the words of a title.
+            // Blanks also separate the words of a title, so a blank-separated header needs more evidence.
             let is_plausible = separator != ' '
                 || (row.cells.len() == 2 && row.token_columns().len() == 1)
                 || is_aligned(row);
@@ -283,7 +290,7 @@ fn find_header(
     let Some((row, separator)) = best else { return Ok(None) };
     let (mut names, tokens) = (row.name_columns(), row.token_columns());
     let first = rows(text, separator).find(|other| other.line > row.line);
-    // Row numbers give a column no precedence.
+    // If the name column seems to hold row numbers, also consider the fallback headings.
     if first.as_ref().is_some_and(|first| names.iter().all(|at| matches!(first.cell(*at), Some("0" | "1")))) {
         let others = (0..row.cells.len())
             .filter(|at| !names.contains(at) && is_one_of(OTHER_NAME_HEADINGS, &row.cells[*at]));
@@ -355,7 +362,8 @@ fn cells_without_header(row: &Row, separator: char) -> Result<(&str, Option<&str
     }
 }
 
-/// Whether a cell is made of words, at least one of them capitalised, as no generated token is.
+/// Returns `true` if a cell consists of words, at least one of them capitalised. Generated tokens never look
+/// like this.
 fn is_phrase(cell: &str) -> bool {
     let is_word =
         |part: &str| part.chars().all(char::is_alphabetic) && !part.chars().skip(1).any(char::is_uppercase);
@@ -364,7 +372,7 @@ fn is_phrase(cell: &str) -> bool {
         && parts.any(|part| part.len() > 3 && part.starts_with(char::is_uppercase) && is_word(part))
 }
 
-/// Whether a cell has the form of something that inventories list beside a device, and that others can know.
+/// Returns `true` if a cell looks like non-secret inventory data, such as an address, a SIM number or a date.
 fn is_public_identifier(cell: &str) -> bool {
     let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
     let is_octet = |part: &str| part.len() == 2 && part.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -385,7 +393,8 @@ fn is_public_identifier(cell: &str) -> bool {
         || cell.parse::<std::net::IpAddr>().is_ok()
 }
 
-/// Finds an unknown heading in the first row or a total in the last, either of which would become a device.
+/// Finds an unknown heading in the first row or a total in the last row, either of which would be mistaken
+/// for a device.
 fn stray_label(entries: &[Entry], has_header: bool) -> Option<(usize, String)> {
     let [first, .., last] = entries else { return None };
     let is_label = |entry: &Entry| entry.token.is_none() && !has_digit(&entry.name);
@@ -396,8 +405,8 @@ fn stray_label(entries: &[Entry], has_header: bool) -> Option<(usize, String)> {
     (!has_header && is_title_case && is_only_word(entries)).then(|| (first.line, UNKNOWN_HEADING.to_owned()))
 }
 
-/// Returns the line and the problem if the first row of a list without a header looks unlike all others. It may be a
-/// device, so this matters only to a command that would create it.
+/// Returns the line and an error message if the first row of a list without a header looks unlike all the
+/// others. The row could be a real device, so only commands that create devices should check this.
 #[doc(hidden)]
 pub fn unlike_first_row(entries: &[Entry]) -> Option<(usize, &'static str)> {
     let [first, others @ ..] = entries else { return None };
@@ -406,7 +415,7 @@ pub fn unlike_first_row(entries: &[Entry]) -> Option<(usize, &'static str)> {
         .then_some((first.line, UNKNOWN_HEADING))
 }
 
-/// Whether the first of several names is the only one without a digit, and has no token.
+/// Returns `true` if the first of several names has no token and is the only one without a digit.
 fn is_only_word(entries: &[Entry]) -> bool {
     let [first, others @ ..] = entries else { return false };
     first.token.is_none()

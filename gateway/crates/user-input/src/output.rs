@@ -1,15 +1,15 @@
-//! Prints foreign text and long lists of errors safely.
+//! Safe printing of untrusted text and of long error lists.
 
 use std::borrow::Cow;
 use std::fmt::{self, Write};
 
-/// Errors that are shown; the rest are counted.
+/// The maximum number of errors shown. Further ones are only counted.
 const SHOWN_MAX: usize = 40;
-/// Characters that are shown of each.
+/// The maximum number of characters shown for each error.
 const CHARACTERS_MAX: usize = 1_000;
 
-/// Escapes the characters that could control a terminal, start a line or reorder text. The escapes are those of JSON, so a
-/// line of JSON keeps its value.
+/// Escapes the characters that could control a terminal, start a new line or reorder text. It uses JSON
+/// escapes, so a line of JSON keeps its meaning.
 pub fn escape(text: &str) -> Cow<'_, str> {
     escape_except(text, &[])
 }
@@ -38,13 +38,14 @@ fn escape_except<'a>(text: &'a str, kept: &[char]) -> Cow<'a, str> {
     escaped.into()
 }
 
-/// Returns whether an unknown word may be a mistyped keyword. Errors quote no other words, which could be a password or token
-/// from a file that was given by mistake.
+/// Returns `true` if an unknown word could be a mistyped keyword. Errors must not quote other words, which
+/// could be a password or token from a file that was passed by accident.
 pub fn is_keyword_like(word: &str) -> bool {
     word.len() <= 12 && word.bytes().all(|byte| byte.is_ascii_alphabetic())
 }
 
-/// The first few dozen of any number of errors. It displays one per line, then the number of the rest.
+/// A list of errors that keeps the first few dozen and counts the rest. It displays one error per line,
+/// followed by the number omitted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Capped {
     shown: Vec<String>,

@@ -11,17 +11,18 @@ const MIB: u64 = 1 << 20;
 pub(crate) const CTRL_Z: char = '\u{1a}';
 pub(crate) const BYTE_ORDER_MARK: char = '\u{feff}';
 
-/// A kind of file: its size limit, and how bytes that are not UTF-8 are treated.
+/// A kind of input file, which determines the size limit and the handling of invalid UTF-8.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Kind {
     name: &'static str,
     pub(crate) bytes_max: u64,
-    /// Whether such bytes are read as Windows-1252. They are refused where a wrong guess would change a path or a secret.
+    /// Whether invalid UTF-8 is decoded as Windows-1252. This is off where a misread character would change a
+    /// path or a secret.
     has_fallback: bool,
 }
 
 impl Kind {
-    /// The configuration file. Its `listed` may name two million devices.
+    /// The configuration file. The limit allows its `listed` setting to name two million devices.
     pub const CONFIGURATION: Self = Self::new("a configuration file", 32 * MIB, false);
     /// The users and operators files.
     pub const ACCOUNTS: Self = Self::new("a file of accounts", 8 * MIB, false);
@@ -35,18 +36,18 @@ impl Kind {
     pub const LIST: Self = Self::new("a device list", 128 * MIB, true);
     /// A client channel definition table.
     pub const CCDT: Self = Self::new("a channel table", 16 * MIB, true);
-    /// Certificates, keys and revocation lists. A million revoked certificates fit.
+    /// Certificates, keys and revocation lists. The limit allows a million revoked certificates.
     pub const CERTIFICATES: Self = Self::new("a certificate, key or revocation file", 64 * MIB, true);
     /// A file of the audit trail.
     pub const AUDIT: Self = Self::new("an audit file", 256 * MIB, true);
-    /// A message body: the longest that MQ allows.
+    /// A message body. The limit is MQ's maximum message length.
     pub const MESSAGE: Self = Self::new("a message", 100 * MIB, false);
 
     const fn new(name: &'static str, bytes_max: u64, has_fallback: bool) -> Self {
         Self { name, bytes_max, has_fallback }
     }
 
-    /// Returns the same kind with another limit.
+    /// Returns a copy with a different size limit, in MiB.
     #[must_use]
     pub const fn at_most_mib(self, mib: u64) -> Self {
         Self { bytes_max: mib * MIB, ..self }
@@ -61,25 +62,25 @@ impl Kind {
     }
 }
 
-/// Why input cannot be read. The caller names the file.
+/// An error reading input. The message omits the file name, which the caller adds.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReadError {
-    /// The system's error.
+    /// An I/O error.
     #[error(transparent)]
     Io(#[from] io::Error),
     /// The input exceeds the limit of its kind.
     #[error("it is larger than {mib} MiB, the limit for {kind}")]
     TooLarge {
-        /// What was expected.
+        /// A description of the expected kind of input.
         kind: &'static str,
-        /// The limit.
+        /// The limit in MiB.
         mib: u64,
     },
-    /// The bytes of this line are in an unknown encoding.
+    /// The line with this number is not valid UTF-8.
     #[error("line {0} is not valid UTF-8; save the file as UTF-8")]
     NotUtf8(usize),
-    /// The input is in a format that is not read.
+    /// The input is in an unsupported format.
     #[error("it is {0}; save it as UTF-8 text")]
     Format(&'static str),
 }
@@ -112,7 +113,7 @@ pub fn first_line(path: &Path) -> Result<String, ReadError> {
     Ok(read(path, Kind::SECRET)?.lines().next().unwrap_or_default().to_owned())
 }
 
-/// Reads the first line of standard input and no more, so that the rest can be read by other means.
+/// Reads exactly the first line of standard input, so that the rest can be read by other means.
 pub fn first_line_of_stdin() -> Result<String, ReadError> {
     let (mut input, mut line, mut byte) = (stdin()?.take(Kind::SECRET.bytes_max), Vec::new(), [0]);
     // In little-endian UTF-16, a zero byte completes the line feed.
@@ -124,7 +125,7 @@ pub fn first_line_of_stdin() -> Result<String, ReadError> {
     Ok(decode(&line, Kind::SECRET)?.trim_end_matches('\n').to_owned())
 }
 
-/// Reads a file byte for byte.
+/// Reads a file without decoding it.
 pub fn read_bytes(path: &Path, kind: Kind) -> Result<Vec<u8>, ReadError> {
     read_bounded(File::open(path)?, kind)
 }
@@ -133,7 +134,7 @@ pub(crate) fn stdin() -> io::Result<File> {
     Ok(io::stdin().as_fd().try_clone_to_owned()?.into())
 }
 
-/// Returns the size of a file, which is zero for a pipe, unless it exceeds the limit.
+/// Returns the size of a file, which is zero for a pipe. Fails if it exceeds the limit.
 pub(crate) fn checked_size(file: &File, kind: Kind) -> Result<usize, ReadError> {
     let size = Some(file.metadata()?.len()).filter(|size| *size <= kind.bytes_max);
     size.and_then(|size| size.try_into().ok()).ok_or_else(|| kind.too_large())
@@ -145,14 +146,14 @@ fn read_bounded(file: File, kind: Kind) -> Result<Vec<u8>, ReadError> {
     if bytes.len() as u64 > kind.bytes_max { Err(kind.too_large()) } else { Ok(bytes) }
 }
 
-/// Decodes UTF-8 or UTF-16. In the result, lines end with LF, and byte order marks and Ctrl-Z are gone from their ends, where
-/// concatenating files leaves them.
+/// Decodes UTF-8 or UTF-16 text and converts line endings to LF. Byte order marks and Ctrl-Z are trimmed from
+/// each line, because concatenated files may contain them.
 pub fn decode(bytes: &[u8], kind: Kind) -> Result<String, ReadError> {
     let text = match detect(bytes, kind)? {
         Some(encoding) => encoding
             .decode_without_bom_handling_and_without_replacement(bytes)
             .or_else(|| {
-                // `copy` appends Ctrl-Z as a single byte.
+                // The Windows `copy` command appends Ctrl-Z as a single byte.
                 encoding.decode_without_bom_handling_and_without_replacement(bytes.strip_suffix(b"\x1a")?)
             })
             .ok_or(ReadError::DAMAGED_UTF_16)?,
@@ -190,7 +191,8 @@ pub(crate) fn detect(start: &[u8], kind: Kind) -> Result<Option<&'static Encodin
     }
 }
 
-/// Keeps what is valid UTF-8, because a file may have been edited on several systems.
+/// Decodes UTF-8, reading only the invalid bytes as Windows-1252, because a file may have been edited on
+/// several systems.
 pub(crate) fn with_fallback(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
@@ -202,7 +204,7 @@ pub(crate) fn with_fallback(bytes: &[u8]) -> String {
 
 fn normalize(text: &str) -> String {
     let mut clean = String::with_capacity(text.len());
-    // CR CR LF is what a second conversion to Windows line endings leaves.
+    // Also accept CR CR LF, which results from converting to Windows line endings twice.
     for line in text.split_inclusive('\n') {
         let ended = line.strip_suffix('\n').map(|line| line.trim_end_matches('\r'));
         for part in ended.unwrap_or(line).split('\r') {

@@ -1,10 +1,11 @@
-//! Typed values as people write them: paths, addresses, numbers, durations and sizes.
+//! Lenient parsers for user-entered paths, addresses, numbers, durations and sizes.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Expands a leading `~`, `$HOME` or `${HOME}`. Refuses forms that would otherwise create a directory with a surprising name.
+/// Expands a leading `~`, `$HOME` or `${HOME}`. Refuses forms that would otherwise create a directory with a
+/// surprising name.
 pub fn path(typed: &Path) -> Result<PathBuf, String> {
     let mut parts = typed.components();
     let first = parts.next().map(|part| part.as_os_str().to_string_lossy()).unwrap_or_default();
@@ -41,7 +42,7 @@ pub fn host_and_port(text: &str) -> Option<(&str, Option<&str>)> {
     (!host.contains([')', ' '])).then_some((host, port))
 }
 
-/// Returns the listen address that was probably meant. Without a host, that is the loopback address.
+/// Returns the listen address that the user probably intended. The host defaults to the loopback address.
 pub fn listen_address(text: &str) -> Option<SocketAddr> {
     let (host, port) = host_and_port(text)?;
     let (host, port) = port.map_or(("", host), |port| (host, port));
@@ -63,7 +64,7 @@ fn number_and_rest(text: &str) -> Option<(f64, &str)> {
     Some((digits.parse().ok()?, &text[end..]))
 }
 
-/// Parses a duration such as `90s`, `5 minutes`, `1.5h` or `1h30m`. A bare number counts in `unit`.
+/// Parses a duration such as `90s`, `5 minutes`, `1.5h` or `1h30m`. A bare number is a multiple of `unit`.
 pub fn duration(text: &str, unit: Duration) -> Option<Duration> {
     let text = text.trim().to_ascii_lowercase();
     let (mut rest, mut seconds) = (text.as_str(), 0.0);
@@ -102,7 +103,8 @@ fn whole(number: f64) -> Option<u64> {
     (number.fract() == 0.0 && number < (1_u64 << 53) as f64).then_some(number as u64)
 }
 
-/// Returns the integer that `text` means for an option whose name contains its unit, such as `wait_seconds` or `<BYTES>`.
+/// Converts `text` to an integer in the unit that the option's name contains, such as `wait_seconds` or
+/// `<BYTES>`.
 pub fn integer_for(name: &str, text: &str) -> Option<u64> {
     let name = name.to_ascii_lowercase();
     let count = |milliseconds: u64| {

@@ -1,4 +1,4 @@
-//! Builds certificates and revocation lists with any defect, and connects with them.
+//! Test helpers that build certificates and revocation lists with arbitrary defects, and connect with them.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -16,7 +16,7 @@ use x509_parser::asn1_rs::{Any, FromDer, Sequence, ToDer};
 use crate::Pki;
 use crate::handshakes::connect;
 
-/// The end whose certificate is under test.
+/// The side whose certificate is under test.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum End {
     Client,
@@ -40,7 +40,8 @@ pub(crate) fn name(organization: &str, common_name: Option<DnValue>) -> Distingu
     name
 }
 
-/// Returns the parameters of a certificate for localhost that is not a CA. The top bit of its serial number is set.
+/// Returns the parameters of a certificate for localhost that is not a CA. The top bit of its serial number
+/// is set.
 pub(crate) fn end(common_name: impl Into<DnValue>) -> CertificateParams {
     static SERIAL: AtomicU64 = AtomicU64::new(0x80_0000);
     let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
@@ -155,7 +156,7 @@ pub(crate) fn sequence(fields: &[&[u8]]) -> Vec<u8> {
     Sequence::new(fields.concat().into()).to_der_vec().unwrap()
 }
 
-/// Turns a certificate or revocation list into one of version 1, and signs it again.
+/// Converts a certificate or revocation list to version 1, and signs it again.
 pub(crate) fn without_outer_fields(signed: &[u8], key: &KeyPair) -> Vec<u8> {
     let outer = fields(signed);
     let inner = fields(outer[0]);
@@ -165,14 +166,14 @@ pub(crate) fn without_outer_fields(signed: &[u8], key: &KeyPair) -> Vec<u8> {
 }
 
 impl Pki {
-    /// Returns the files of an end that presents this chain, and trusts the ordinary CA.
+    /// Returns the files for an endpoint that presents `chain` and trusts the default test CA.
     pub(crate) fn presenting(&self, chain: &[&Cert]) -> Files {
         let (cert, key) =
             (self.write("own.pem", bundle(chain)), self.write("own.key", chain[0].key.serialize_pem()));
         self.server.clone().with_identity(cert, key)
     }
 
-    /// Returns the files of an end with an ordinary certificate, which trusts these certificates.
+    /// Returns the files for an endpoint that has the default test certificate and trusts `trusted`.
     pub(crate) fn trusting(&self, trusted: &[&Cert], lists: &str) -> Files {
         let mut files = self.server.clone().with_ca(self.write("trusted.pem", bundle(trusted)));
         files.crl = (!lists.is_empty()).then(|| self.write("lists.pem", lists));
@@ -200,7 +201,7 @@ impl End {
         (Acceptor::new(server, ClientAuth::Required).unwrap(), Connector::new(client).unwrap())
     }
 
-    /// Connects, and returns the outcome at the verifying end.
+    /// Connects, and returns the streams or the error, giving priority to the verifying side.
     pub(crate) async fn connect(self, pair: &(Acceptor, Connector)) -> Result<(Stream, Stream), String> {
         let [server, client] = connect(pair, "localhost").await;
         let (verifier, presenter) = if self == Self::Server { (client, server) } else { (server, client) };
@@ -225,7 +226,7 @@ pub(crate) fn openssl() -> Option<PathBuf> {
     if found.is_none() {
         let is_ci = std::env::var("CI").is_ok_and(|value| !["", "0", "false"].contains(&value.as_str()));
         assert!(!is_ci, "openssl is not on the PATH; tests are not skipped when CI is set");
-        // The harness would capture `eprintln!`.
+        // Write to stderr directly, because the test harness would capture `eprintln!`.
         let line =
             format!("SKIPPED {}: openssl is not on the PATH\n", std::thread::current().name().unwrap());
         std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes()).unwrap();

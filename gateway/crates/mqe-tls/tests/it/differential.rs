@@ -1,7 +1,7 @@
-//! Compares the verdict of real handshakes with that of `openssl verify`, on generated chains and revocation lists.
+//! Compares the results of real handshakes with `openssl verify`, on generated chains and revocation lists.
 //!
-//! The generator avoids the deliberate differences. `the_known_differences_still_hold` has an example of each, and
-//! `gateway/docs/guide/certificates.md` explains them to operators.
+//! The generator avoids the deliberate differences. `the_known_differences_still_hold` has an example of
+//! each, and `gateway/docs/guide/certificates.md` explains them to operators.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,7 +17,7 @@ use rcgen::{
 use crate::Pki;
 use crate::builder::{Cert, End, bundle, ca, days, end, expired, fields, name, openssl, pem, with};
 
-/// Returns the verdicts of this crate and of openssl.
+/// Returns the verification results of this crate and of openssl.
 async fn verdicts(
     (pki, openssl): (&Pki, &Path),
     end: End,
@@ -40,7 +40,7 @@ fn constraints(is_permitted: bool, subtree: GeneralSubtree) -> Option<NameConstr
     Some(NameConstraints { permitted_subtrees, excluded_subtrees })
 }
 
-/// Gives about every third certificate a peculiarity, which may or may not be a defect.
+/// Randomly changes about one in three certificates. The change may or may not be a defect.
 fn vary(rng: &mut StdRng, params: &mut CertificateParams, is_in_file: bool) {
     let is_ca = params.is_ca != IsCa::ExplicitNoCa;
     match rng.random_range(0..48) {
@@ -76,7 +76,7 @@ fn vary(rng: &mut StdRng, params: &mut CertificateParams, is_in_file: bool) {
     }
 }
 
-/// Returns the same CA with its name in another string type and letter case.
+/// Reissues a CA certificate with its name in a different string type and letter case.
 fn respelled(cert: &Cert, common_name: &str) -> Cert {
     let value = DnValue::BmpString(common_name.to_uppercase().try_into().unwrap());
     cert.reissue(
@@ -88,7 +88,7 @@ fn respelled(cert: &Cert, common_name: &str) -> Cert {
 async fn compare(tools: (&Pki, &Path), seed: u64) -> [Result<(), String>; 2] {
     let rng = &mut StdRng::seed_from_u64(seed);
     let (side, length) = (End::BOTH[rng.random_range(0..2)], rng.random_range(1..=4));
-    // The CA file has the chain from `first` up to `last`. Index 0 is the root.
+    // The CA file holds the chain from index `first` to `last`. Index 0 is the root.
     let first = if rng.random_bool(0.2) { rng.random_range(0..length) } else { 0 };
     let last =
         if first == 0 && rng.random_bool(0.5) { rng.random_range(0..length.max(2) - 1) } else { first };
@@ -107,12 +107,12 @@ async fn compare(tools: (&Pki, &Path), seed: u64) -> [Result<(), String>; 2] {
         let is_version_1 = index + 1 < length && rng.random_bool(0.05);
         chain.push(if is_version_1 { cert.into_version_1(issuer) } else { cert });
     }
-    // openssl tells two CAs with one name apart only by their key identifiers.
+    // openssl distinguishes two CAs with the same name only by their key identifiers.
     let has_key_id = chain[0].params.is_ca != IsCa::NoCa && fields(fields(&chain[0].der)[0]).len() > 6;
     let namesake =
         (first == 0 && length > 1 && has_key_id && rng.random_bool(0.3)).then(|| Cert::new(ca("ca 0"), None));
     let stranger = Cert::new(ca("stranger"), None);
-    // Another spelling of a CA is understood only while that CA is in the file.
+    // A differently encoded issuer name matches only if that CA is in the CA file.
     let mut trusted: Vec<&Cert> =
         chain[first..=last].iter().filter(|_| rng.random_bool(0.97) || is_respelled).collect();
     let is_partial = first > 0 || trusted.len() <= last;
@@ -207,7 +207,7 @@ async fn the_known_differences_still_hold() {
     let (lists, partial) = (root.list(&[&issuing]) + &issuing.list(&[]), "-partial_chain -crl_check");
     check("a list counts without its CA", false, [&[&below], &[&issuing]], &lists, partial).await;
 
-    // The rest are limits of webpki, which refuses what it cannot check.
+    // The remaining cases are limitations of webpki, which rejects what it cannot check.
     let old = root.issue(end("end")).into_version_1(Some(&root));
     check("version 1", false, [&[&old], &[&root]], "", "").await;
     let authority = root.issue(with(ca("end"), |params| params.key_usages.clear()));

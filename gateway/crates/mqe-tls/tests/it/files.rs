@@ -1,4 +1,4 @@
-//! Files that load, and the errors of those that do not.
+//! Tests of loading certificate files, and of the errors for invalid ones.
 
 use mqe_tls::{Acceptor, ClientAuth, Files, Reload};
 

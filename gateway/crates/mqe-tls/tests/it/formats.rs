@@ -1,4 +1,4 @@
-//! The encodings in which keys and chains arrive, each proved by a handshake.
+//! Tests of the supported key and chain encodings, each confirmed by a handshake.
 
 use mqe_tls::Reload;
 use rcgen::KeyPair;

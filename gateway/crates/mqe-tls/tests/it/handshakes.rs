@@ -1,4 +1,4 @@
-//! What both ends see of good and bad handshakes, and of revocation.
+//! Tests of successful and failed handshakes and of revocation, as seen from both sides.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ fn ends(server: &Files, client: &Files) -> (Acceptor, Connector) {
     (Acceptor::new(server.clone(), ClientAuth::Required).unwrap(), Connector::new(client.clone()).unwrap())
 }
 
-/// Connects and passes one byte to the client, which only then knows that it was accepted.
+/// Connects and sends one byte to the client, which only then knows that its certificate was accepted.
 pub(crate) async fn connect(
     (acceptor, connector): &(Acceptor, Connector),
     host: &str,

@@ -1,4 +1,5 @@
-//! Files that can be parsed but would break handshakes: a start reports them, and a reload refuses them.
+//! Tests of files that parse but would break handshakes. The initial load reports them, and a reload rejects
+//! them.
 
 use mqe_tls::{Acceptor, ClientAuth, Files, Reload, Severity};
 use rcgen::ExtendedKeyUsagePurpose;
@@ -10,7 +11,8 @@ fn start(files: &Files) -> Acceptor {
     Acceptor::new(files.clone(), ClientAuth::Optional).unwrap()
 }
 
-/// Replaces one file of a working set, and expects a refusal. A start must report the same with this severity.
+/// Replaces one file of a working set and asserts that a reload fails with `expected`. If `at_start` is
+/// given, an initial load must report the same problem with that severity.
 #[track_caller]
 fn check(
     pki: &Pki,
@@ -111,7 +113,7 @@ async fn a_missing_or_older_list_readmits_nobody() {
         assert!(End::Client.connect(&pair).await.unwrap_err().contains("is revoked"));
         assert_eq!(pair.0.findings()[0].severity, Severity::Warning);
     }
-    // Only the CA can take a revocation back.
+    // Only a newer list from the CA can undo a revocation.
     pki.write("lists.pem", pem("X509 CRL", &one.list_of(days(-1), days(9), &[])));
     assert_eq!((pair.0.reload(), pair.0.findings()), (Ok(true), Vec::new()));
     assert!(End::Client.connect(&pair).await.is_ok());

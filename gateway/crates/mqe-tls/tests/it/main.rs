@@ -1,4 +1,4 @@
-//! Certificate files, and handshakes between an acceptor and a connector on loopback.
+//! Tests of certificate files, and of handshakes between an acceptor and a connector on loopback.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails loudly")]
 
@@ -16,7 +16,7 @@ use mqe_tls::Files;
 use mqe_tls::issue::Authority;
 use tempfile::TempDir;
 
-/// A CA with a server and a client.
+/// A temporary test CA with a server certificate and a client certificate.
 struct Pki {
     folder: TempDir,
     ca: Authority,

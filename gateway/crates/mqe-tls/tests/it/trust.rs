@@ -1,4 +1,4 @@
-//! Which certificates are admitted in each direction, and what their names are.
+//! Tests of which certificates are accepted in each direction, and of how their names are decoded.
 
 use mqe_tls::{Acceptor, Connector, Reload};
 use rcgen::{BasicConstraints, DnValue, ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose};
@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::Pki;
 use crate::builder::{Cert, End, ca, days, end, expired, with};
 
-/// Expects the same verdict in both directions. An empty `refusal` expects success.
+/// Asserts that verification fails with `refusal` in both directions, or succeeds if `refusal` is empty.
 async fn check(chain: &[&Cert], trusted: &[&Cert], lists: &str, refusal: &str) {
     let pki = Pki::new();
     for end in End::BOTH {

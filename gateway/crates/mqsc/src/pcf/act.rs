@@ -1,4 +1,5 @@
-//! Commands that are not about definitions: they clear, reset, resolve, ping, start and stop, and set records.
+//! Parses the PCF commands that do not manage object definitions: clear, reset, resolve, ping, start, stop,
+//! and setting records.
 
 use mq_wire::pcf::{CommandId, ParameterId, ParameterValue};
 use mq_wire::{Chars, ObjectName, QName, Reason};
@@ -15,11 +16,11 @@ use crate::resolve::{DEFAULT_LISTENER, INITIATION_QUEUE, PING_BYTES, SEQUENCE_MA
 use crate::verb::Verb;
 use crate::words::Attribute;
 
-/// Names of queues and most other objects, and of channels.
+/// The maximum name length for queues and most other objects. Channel names are shorter.
 const NAME: usize = 48;
 const CHANNEL: usize = 20;
 
-/// MQACT_COLLECT_STATISTICS, of RESET QMGR.
+/// MQACT_COLLECT_STATISTICS, the action of RESET QMGR.
 const COLLECT_STATISTICS: i32 = 3;
 
 pub(super) fn command(id: CommandId, arguments: &mut Arguments<'_>) -> Result<Command, Wrong> {
@@ -69,7 +70,7 @@ pub(super) fn command(id: CommandId, arguments: &mut Arguments<'_>) -> Result<Co
             let ParameterValue::Bytes(bytes) = &arguments.required(id)?.value else {
                 return Err(wrong_structure(id));
             };
-            // What is before it is the queue manager's.
+            // The first 16 bytes identify the queue manager.
             let own = bytes.get(16..).unwrap_or_default();
             Command::Stop(Stop::Connection { connection: hex::encode_upper(own) })
         }
@@ -102,7 +103,8 @@ pub(super) fn command(id: CommandId, arguments: &mut Arguments<'_>) -> Result<Co
             };
             Command::ResolveChannel { channel: name, commit }
         }
-        // Of parts that are not offered there is nothing to be found, and nothing to be done. The parameters would say where.
+        // Unsupported features have no objects to display and no actions to perform, so their parameters are
+        // ignored.
         CommandId::INQUIRE_CLUSTER_Q_MGR
         | CommandId::INQUIRE_PUBSUB_STATUS
         | CommandId::INQUIRE_SUB_STATUS
@@ -155,7 +157,7 @@ fn stop_channel(arguments: &mut Arguments<'_>) -> Result<Command, Wrong> {
     let id = ParameterId::IACH_CHANNEL_STATUS;
     // MQCHS
     let stays_stopped = match arguments.int(id)? {
-        // As in MQSC: one of several instances starts again by itself, the channel does not.
+        // As in MQSC, a channel stays stopped by default, but a selected instance may restart automatically.
         None => queue_manager.is_none() && connection.is_none(),
         Some(6) => true,
         Some(0) => false,
@@ -172,7 +174,7 @@ fn stop_channel(arguments: &mut Arguments<'_>) -> Result<Command, Wrong> {
     })))
 }
 
-/// The name of a profile, which may have wildcards in it.
+/// Takes a required profile name, which may contain wildcards.
 fn profile(id: ParameterId, length: usize, arguments: &mut Arguments<'_>) -> Result<Name, Wrong> {
     let ParameterValue::Text { text, .. } = &arguments.required(id)?.value else {
         return Err(wrong_structure(id));

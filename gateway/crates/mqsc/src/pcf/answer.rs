@@ -1,4 +1,7 @@
-//! The answers to a command. Objects may come in several steps: a message is held back until it is known whether it is the last.
+//! Builds the responses to a PCF command.
+//!
+//! Objects may be supplied in several batches, so each message is held back until it is known whether it is
+//! the last.
 
 use mq_wire::pcf::{CommandId, Control, Header, Message, Parameter, ParameterId};
 use mq_wire::{CompCode, Reason};
@@ -13,29 +16,30 @@ use crate::table::row;
 use crate::value::Value;
 use crate::words::Attribute;
 
-/// Bytes of text at which an answer to ESCAPE ends and another one goes on.
+/// The text size in bytes at which an ESCAPE response is split into another message.
 const TEXT_BYTES: usize = 16 * 1024;
-/// Names of one list. A list of them still fits into a message of the default length.
+/// The maximum number of names in one response. A list of this size fits in a message of the default maximum
+/// length.
 const NAMES_MAX: usize = 50_000;
 
-/// What is said to a command, message by message.
+/// Builds the sequence of response messages for one command.
 #[derive(Debug, Clone)]
 pub struct Answers {
     command: CommandId,
     form: Form,
-    /// The number of the last message.
+    /// The sequence number of the most recent message.
     number: i32,
     held: Option<Message>,
 }
 
-/// How a command is answered.
+/// The format of a command's responses.
 #[derive(Debug, Clone)]
 pub(super) enum Form {
-    /// A message for each object.
+    /// One message for each object.
     Objects,
-    /// Lists of names, and of their types where the names are of several.
+    /// Lists of names, with a parallel list of types for queues and channels.
     Names { list: ParameterId, types: Option<ParameterId>, names: Vec<String>, numbers: Vec<i32> },
-    /// What runmqsc prints.
+    /// The text that runmqsc prints.
     Text { text: String },
 }
 
@@ -59,14 +63,15 @@ impl Answers {
         Self { command, form, number: 0, held: None }
     }
 
-    /// A remark behind what runmqsc prints; there is no place for it in other answers.
+    /// Appends a remark to the runmqsc text. Other response formats cannot carry remarks and ignore it.
     pub fn remark(&mut self, remark: &str) {
         if let Form::Text { text } = &mut self.form {
             text.push_str(remark);
         }
     }
 
-    /// Objects of a DISPLAY that goes on.
+    /// Adds a batch of objects for a DISPLAY that is not finished yet, and returns the messages that are
+    /// ready to send.
     pub fn found(&mut self, objects: &[DisplayedObject]) -> Vec<Message> {
         let mut out = Vec::new();
         for object in objects {
@@ -94,8 +99,10 @@ impl Answers {
         out
     }
 
-    /// The last answers: what became of the command. After [`Answers::found`] that is [`Refusal::NoneFound`] if nothing more was
-    /// found, which is an error only if there was nothing before.
+    /// Returns the final responses for the command's outcome.
+    ///
+    /// After [`Answers::found`], the outcome is [`Refusal::NoneFound`] if there were no further objects. That
+    /// is an error only if no objects were found earlier.
     pub fn end(mut self, outcome: &Outcome) -> Vec<Message> {
         let mut out = Vec::new();
         match outcome {
@@ -121,7 +128,7 @@ impl Answers {
         self.last(out)
     }
 
-    /// The answers to a command that is wrong in itself.
+    /// Returns the error responses for an invalid command.
     pub fn refused(mut self, wrong: Wrong) -> Vec<Message> {
         let mut out = Vec::new();
         let about = wrong.about.map(|(id, value)| Parameter::int(id, value)).into_iter().collect();
@@ -130,7 +137,7 @@ impl Answers {
         self.last(out)
     }
 
-    /// The answer to text that is no command.
+    /// Returns the response for ESCAPE text that is not a valid MQSC command.
     pub(super) fn mistaken(mut self, told: String) -> Vec<Message> {
         let mut out = Vec::new();
         self.form = Form::Text { text: told };
@@ -138,7 +145,7 @@ impl Answers {
         self.last(out)
     }
 
-    /// Lists may be empty, and are said all the same.
+    /// Returns `true` if there is already a result to report. A name list counts even if it is empty.
     fn has_said_something(&self) -> bool {
         match &self.form {
             Form::Objects => self.number > 0,
@@ -149,7 +156,7 @@ impl Answers {
 
     fn say_names(&mut self, out: &mut Vec<Message>) {
         let Form::Names { list, types, names, numbers } = &mut self.form else { return };
-        // An end without names says nothing new unless it is all there is.
+        // Send an empty list only if it is the sole response.
         if names.is_empty() && self.number > 0 {
             return;
         }
@@ -171,7 +178,7 @@ impl Answers {
         self.say(comp_code, reason, parameters, out);
     }
 
-    /// One more; the one before it is not the last.
+    /// Holds back a new message and moves the previous one, which cannot be the last, to `out`.
     fn say(
         &mut self,
         comp_code: CompCode,
@@ -197,7 +204,7 @@ impl Answers {
     }
 }
 
-/// What is told of an object: its name, its type, and the attributes that have numbers.
+/// Returns the PCF parameters for an object: its name, its type, and the attributes that have a PCF id.
 pub fn parameters(object: &DisplayedObject) -> Vec<Parameter> {
     let kind = object.kind;
     let (name, length) = (name_id(kind), if kind.is_channel() { 20 } else { 48 });

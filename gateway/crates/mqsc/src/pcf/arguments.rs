@@ -1,4 +1,5 @@
-//! The parameters of a command, taken one by one. What is left at the end does not belong to it.
+//! Consumes the parameters of a PCF command one by one. Any that remain at the end are invalid for the
+//! command.
 
 use std::collections::BTreeSet;
 
@@ -8,17 +9,17 @@ use mq_wire::{NameError, Reason};
 use super::Wrong;
 use crate::command::Name;
 
-/// The parameters of a command.
+/// The parameters of a PCF command, with a record of which have been consumed.
 pub(super) struct Arguments<'a> {
     parameters: &'a [Parameter],
-    /// The ids of those that were taken.
+    /// The ids of the consumed parameters.
     taken: BTreeSet<ParameterId>,
-    /// How many required ones were taken: the next one stands here.
+    /// The number of required parameters consumed, which is also the index of the next one.
     required: usize,
 }
 
 impl<'a> Arguments<'a> {
-    /// All of a message; none may stand twice.
+    /// Wraps a message's parameters. Fails on a duplicate id or on more than one filter.
     pub(super) fn of(parameters: &'a [Parameter]) -> Result<Self, Wrong> {
         let mut ids = BTreeSet::new();
         let mut filters = 0;
@@ -41,7 +42,7 @@ impl<'a> Arguments<'a> {
         Ok(Self { parameters, taken: BTreeSet::new(), required: 0 })
     }
 
-    /// The next of those that a command needs, which stand first and in order.
+    /// Takes the next required parameter. Required parameters must be first and in order.
     pub(super) fn required(&mut self, id: ParameterId) -> Result<&'a Parameter, Wrong> {
         let Some(next) = self.parameters.get(self.required) else {
             return Err(Wrong::parameter(Reason::CCF_PARM_COUNT_TOO_SMALL, id));
@@ -60,7 +61,7 @@ impl<'a> Arguments<'a> {
         as_int(self.required(id)?)
     }
 
-    /// One that may be there.
+    /// Takes an optional parameter.
     pub(super) fn optional(&mut self, id: ParameterId) -> Option<&'a Parameter> {
         let found = self.parameters.iter().find(|parameter| parameter.id == id && !is_filter(parameter))?;
         self.taken.insert(id).then_some(found)
@@ -74,7 +75,7 @@ impl<'a> Arguments<'a> {
         self.optional(id).map(as_text).transpose()
     }
 
-    /// A number that says yes (1) or no (0, or nothing).
+    /// Takes an optional boolean parameter, which is 1 for `true`, and 0 or absent for `false`.
     pub(super) fn yes(&mut self, id: ParameterId, wrong: Reason) -> Result<bool, Wrong> {
         match self.int(id)? {
             None | Some(0) => Ok(false),
@@ -83,13 +84,13 @@ impl<'a> Arguments<'a> {
         }
     }
 
-    /// The name of an object, which is required.
+    /// Takes a required object name.
     pub(super) fn name(&mut self, id: ParameterId, length_max: usize) -> Result<Name, Wrong> {
         let text = as_text(self.required(id)?)?;
         Name::new(text, length_max).map_err(|error| wrong_name(id, length_max, &error))
     }
 
-    /// All that was not taken yet.
+    /// Takes all remaining parameters.
     pub(super) fn rest(&mut self) -> impl Iterator<Item = &'a Parameter> {
         let left = self.parameters.iter().filter(|parameter| !self.taken.contains(&parameter.id));
         let left: Vec<_> = left.collect();
@@ -97,12 +98,12 @@ impl<'a> Arguments<'a> {
         left.into_iter()
     }
 
-    /// Whatever is left says nothing that matters here.
+    /// Ignores all remaining parameters.
     pub(super) fn skip_rest(&mut self) {
         self.taken.extend(self.parameters.iter().map(|parameter| parameter.id));
     }
 
-    /// Nothing more belongs to the command.
+    /// Fails if any parameter has not been consumed.
     pub(super) fn end(mut self) -> Result<(), Wrong> {
         match self.rest().next() {
             Some(stray) => Err(Wrong::parameter(unknown(stray), stray.id)),
@@ -120,7 +121,7 @@ pub(super) fn is_filter(parameter: &Parameter) -> bool {
     )
 }
 
-/// What a name that is none is answered with: longer than the parameter may be, or with characters that no name has.
+/// Returns the error for a name that is too long or contains invalid characters.
 pub(super) fn wrong_name(id: ParameterId, length_max: usize, error: &NameError) -> Wrong {
     let reason = match error {
         NameError::TooLong { .. } => Reason::CCF_CFST_STRING_LENGTH_ERR,
@@ -130,7 +131,7 @@ pub(super) fn wrong_name(id: ParameterId, length_max: usize, error: &NameError) 
     Wrong::parameter(reason, id)
 }
 
-/// The reason for a parameter that the command has not got.
+/// Returns the reason code for a parameter that the command does not accept.
 pub(super) fn unknown(parameter: &Parameter) -> Reason {
     match parameter.value {
         ParameterValue::Int(_) | ParameterValue::Int64(_) => Reason::CCF_CFIN_PARM_ID_ERROR,
@@ -145,7 +146,7 @@ pub(super) fn unknown(parameter: &Parameter) -> Reason {
     }
 }
 
-/// A parameter of another type than it has.
+/// Returns the error for a parameter with an unexpected structure type.
 pub(super) fn wrong_structure(id: ParameterId) -> Wrong {
     Wrong::parameter(Reason::CCF_STRUCTURE_TYPE_ERROR, id)
 }

@@ -1,4 +1,4 @@
-//! The client's side of a dump: the inquiry for a kind of object, and an answer as MQSC.
+//! The client side of a configuration dump: builds PCF inquiries and converts their responses to MQSC.
 
 use mq_wire::pcf::{Header, Message, Parameter, ParameterId, ParameterValue};
 use mq_wire::{Chars, QName};
@@ -9,10 +9,11 @@ use super::value;
 use crate::table::row_by_selector;
 use crate::{Attribute, Attributes, Keyword, Name, ObjectKind, Pattern, Verb, definition};
 
-/// MQAUTHOPT_ENTITY_EXPLICIT, MQAUTHOPT_NAME_ALL_MATCHING and MQAUTHOPT_NAME_AS_WILDCARD.
+/// The options that inquire all authority records: MQAUTHOPT_ENTITY_EXPLICIT, MQAUTHOPT_NAME_ALL_MATCHING and
+/// MQAUTHOPT_NAME_AS_WILDCARD.
 const EVERY_RECORD: i32 = 0x01 | 0x20 | 0x40;
 
-/// The command that asks for all attributes of these objects.
+/// Builds the command that inquires all attributes of the matching objects.
 pub fn inquiry(kind: ObjectKind, pattern: Pattern) -> Option<Message> {
     let family = Family::of(kind)?;
     let mut parameters = Vec::new();
@@ -29,8 +30,10 @@ pub fn inquiry(kind: ObjectKind, pattern: Pattern) -> Option<Message> {
     Some(Message { header: Header::command(family.inquire), parameters })
 }
 
-/// The command that makes the object of an answer again; none for a temporary queue. A value that has no word here is left out, and a
-/// comment says so.
+/// Converts an inquiry response to the MQSC command that recreates the object. Returns `None` for a temporary
+/// queue.
+///
+/// A value that has no known keyword is omitted, with a comment in the output.
 pub fn definition_in(kind: ObjectKind, answer: &Message) -> Option<String> {
     let ParameterValue::Text { text: name, .. } = answer.value(Family::of(kind)?.name)? else { return None };
     let (mut attributes, mut text) = (Attributes::new(), String::new());

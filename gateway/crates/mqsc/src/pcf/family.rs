@@ -1,5 +1,5 @@
-//! Which commands are about which kinds of objects, and the ids of the parameters that are no attributes (the IBM MQ reference,
-//! "Definitions of the Programmable Command Formats").
+//! Maps PCF commands to object kinds, and defines the ids of the parameters that are not attributes (IBM MQ
+//! reference, "Definitions of the Programmable Command Formats").
 
 use mq_wire::Reason;
 use mq_wire::pcf::{CommandId as C, ParameterId as P};
@@ -10,7 +10,7 @@ use crate::command::{Command, Runs, Stop};
 use crate::kind::{Kinds, ObjectKind as O, Space};
 use crate::verb::Verb;
 
-/// The commands about one name space, and their parameters. What a family has not got is [`C::NONE`] or [`NO_ID`].
+/// The PCF commands and parameter ids for one namespace. Missing entries are [`C::NONE`] or [`NO_ID`].
 pub(super) struct Family {
     pub(super) kinds: Kinds,
     pub(super) inquire: C,
@@ -18,25 +18,25 @@ pub(super) struct Family {
     create: C,
     copy: C,
     delete: C,
-    /// The command for names, and the list that answers it.
+    /// The command that inquires names, and the id of the list in its response.
     names: (C, P),
-    /// The name.
+    /// The id of the name parameter.
     pub(super) name: P,
-    /// The type, and the number that stands for every type if there is one.
+    /// The id of the type parameter, and the value that means "all types", if there is one.
     pub(super) kind: (P, Option<i32>),
-    /// Which attributes are wanted.
+    /// The id of the parameter that lists the requested attributes.
     pub(super) attributes: P,
-    /// The name of the object that lends its attributes.
+    /// The id of the source name in a COPY command.
     pub(super) from: P,
-    /// The name of the new one.
+    /// The id of the target name in a COPY command.
     pub(super) to: P,
 }
 
-/// What a command does with its objects.
+/// The operation that a command performs on its objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Act {
     Inquire,
-    /// The list in which the names are told.
+    /// Inquires names. Holds the id of the list in the response.
     Names(P),
     Change,
     Create,
@@ -64,7 +64,7 @@ const fn shown(kinds: Kinds, inquire: C, name: P, kind: (P, Option<i32>), attrib
 }
 
 impl Family {
-    /// CHANGE, CREATE, COPY and DELETE.
+    /// Adds the CHANGE, CREATE, COPY and DELETE commands.
     const fn defined(mut self, [change, create, copy, delete]: [C; 4], [from, to]: [P; 2]) -> Self {
         (self.change, self.create, self.copy, self.delete) = (change, create, copy, delete);
         (self.from, self.to) = (from, to);
@@ -81,7 +81,7 @@ const fn only(kind: O) -> Kinds {
     Kinds::of(&[kind])
 }
 
-/// No type.
+/// The type entry for a family without a type parameter.
 const PLAIN: (P, Option<i32>) = (NO_ID, None);
 /// MQIA_AUTH_INFO_TYPE
 const AUTH_INFO_TYPE: P = P(66);
@@ -176,7 +176,7 @@ static FAMILIES: &[Family] = &[
         PLAIN,
         P::IACF_AUTH_PROFILE_ATTRS,
     ),
-    // Without a type it is the first of them.
+    // Without a type parameter, the first kind applies.
     shown(
         Kinds::of(&[O::QueueStatus, O::QueueHandle]),
         C::INQUIRE_Q_STATUS,
@@ -223,7 +223,7 @@ static FAMILIES: &[Family] = &[
 ];
 
 impl Family {
-    /// The family that a command is of.
+    /// Returns the family and operation of a command id.
     pub(super) fn of_command(id: C) -> Option<(&'static Self, Act)> {
         FAMILIES.iter().filter(|_| id != C::NONE).find_map(|family| {
             let acts = [
@@ -238,17 +238,17 @@ impl Family {
         })
     }
 
-    /// The family of a kind.
+    /// Returns the family that `kind` belongs to.
     pub(super) fn of(kind: O) -> Option<&'static Self> {
         FAMILIES.iter().find(|family| family.kinds.contains(kind))
     }
 
-    /// The longest name.
+    /// Returns the maximum name length.
     pub(super) fn length(&self) -> usize {
         if self.name == P::CACH_CHANNEL_NAME { 20 } else { 48 }
     }
 
-    /// Whether a command names what it is about.
+    /// Returns `true` if the family's commands take an object name.
     pub(super) fn has_name(&self) -> bool {
         self.name != P::CA_Q_MGR_NAME
     }
@@ -269,7 +269,8 @@ impl Family {
         })
     }
 
-    /// The kind of a command that makes or changes an object: the type is the next required parameter where there are several.
+    /// Returns the kind for a command that creates or changes an object. If the family has several kinds,
+    /// takes the type as the next required parameter.
     pub(super) fn required_kind(&self, arguments: &mut Arguments<'_>) -> Result<O, Wrong> {
         if let Some(kind) = self.kinds.single() {
             return Ok(kind);
@@ -278,7 +279,7 @@ impl Family {
         kinds.single().ok_or_else(|| Wrong::parameter(Reason::CCF_PARM_VALUE_ERROR, self.kind.0))
     }
 
-    /// The kinds that the type says, if there is one.
+    /// Takes the optional type parameter and returns the kinds that it selects.
     pub(super) fn optional_kinds(&self, arguments: &mut Arguments<'_>) -> Result<Option<Kinds>, Wrong> {
         if self.kind.0 == NO_ID {
             return Ok(None);
@@ -287,7 +288,7 @@ impl Family {
     }
 }
 
-/// The command that a command of MQSC would be.
+/// Returns the PCF command id that corresponds to `command`.
 pub fn command_id(command: &Command) -> C {
     let of = |kind: O, id: fn(&Family) -> C| Family::of(kind).map_or(C::NONE, id);
     match command {
@@ -336,7 +337,7 @@ pub fn command_id(command: &Command) -> C {
     }
 }
 
-/// The id of the name of an object in an answer.
+/// Returns the parameter id of an object's name in a response.
 pub(super) fn name_id(kind: O) -> P {
     match kind.space() {
         Space::ClientChannel => P::CACH_CHANNEL_NAME,

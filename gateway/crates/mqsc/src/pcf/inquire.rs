@@ -1,4 +1,4 @@
-//! Commands that inquire, as DISPLAY: which objects, which of their attributes, and filters.
+//! Converts PCF inquiries to DISPLAY commands, including their object selection, attribute list and filter.
 
 use mq_wire::pcf::{Parameter, ParameterId, ParameterValue};
 use mq_wire::{NameError, Reason};
@@ -14,7 +14,8 @@ use crate::table::{ValueType, group, row_by_selector};
 use crate::value::Value;
 use crate::words::Attribute;
 
-/// Parameters that change nothing here: what they add belongs to parts of MQ that are not offered, or is told anyway.
+/// Parameters that are accepted and ignored, because they request unsupported MQ features or data that is
+/// always returned.
 const WITHOUT_EFFECT: &[ParameterId] = &[
     ParameterId::IACF_CLUSTER_INFO,
     ParameterId::IACF_OPEN_TYPE,
@@ -29,7 +30,7 @@ pub(super) const EVERY_OBJECT_TYPE: i32 = 1001;
 pub(super) const CURRENT_CHANNEL: i32 = 1011;
 pub(super) const SAVED_CHANNEL: i32 = 1012;
 
-/// INQUIRE of objects: all their attributes unless some are listed.
+/// Parses an inquiry for objects. All attributes are returned unless the command lists some.
 pub(super) fn objects(family: &Family, arguments: &mut Arguments<'_>) -> Result<Display, Wrong> {
     let mut display = Display::of(family.kinds, Pattern::ALL, Show::All);
     let is_authority = family.kinds.contains(ObjectKind::AuthorityRecord);
@@ -52,7 +53,7 @@ pub(super) fn objects(family: &Family, arguments: &mut Arguments<'_>) -> Result<
     }
     display.kinds = match family.optional_kinds(arguments)? {
         Some(kinds) => kinds,
-        // Of what is at work it is queues and connections unless handles are asked for.
+        // A status inquiry defaults to queues or connections rather than their handles.
         None if family.kinds.iter().all(|kind| kind.space() == crate::kind::Space::Status) => {
             family.kinds.iter().next().map_or(family.kinds, |kind| Kinds::of(&[kind]))
         }
@@ -79,7 +80,7 @@ pub(super) fn objects(family: &Family, arguments: &mut Arguments<'_>) -> Result<
     Ok(display)
 }
 
-/// INQUIRE of names.
+/// Parses an inquiry for object names.
 pub(super) fn names(family: &Family, arguments: &mut Arguments<'_>) -> Result<Display, Wrong> {
     let pattern = pattern(family, arguments)?;
     let clients = Kinds::of(&[ObjectKind::ClientConnection]);
@@ -87,26 +88,30 @@ pub(super) fn names(family: &Family, arguments: &mut Arguments<'_>) -> Result<Di
     Ok(Display::of(kinds, pattern, Show::Identity))
 }
 
-/// The name, which may be generic.
+/// Takes the object name, which may be generic.
 fn pattern(family: &Family, arguments: &mut Arguments<'_>) -> Result<Pattern, Wrong> {
     let parameter = arguments.required(family.name)?;
     let ParameterValue::Text { text, .. } = &parameter.value else {
         return Err(wrong_structure(family.name));
     };
-    // Names of profiles have wildcards in themselves.
+    // Profile names may contain wildcards themselves.
     let is_profile =
         family.kinds == Kinds::CHANNEL_AUTHS || family.name == ParameterId::CACF_AUTH_PROFILE_NAME;
     let read = if is_profile { Ok(Pattern::of_profile(text)) } else { Pattern::new(text, family.length()) };
     read.map_err(|error| match error {
-        // Nothing is no name, but for the profile of the queue manager.
+        // A blank object name is invalid. Profiles do not reach this check, because the queue manager's
+        // profile is blank.
         NameError::Blank => Wrong::parameter(Reason::CCF_OBJECT_NAME_ERROR, family.name),
         error => wrong_name(family.name, family.length(), &error),
     })
 }
 
-/// Whose authority, and over what. Whatever the options say, it is what holds: by all profiles and groups together.
+/// Parses the principal or group and the object of an entity authority inquiry.
+///
+/// The options are ignored. The response is always the effective authority from all profiles and groups
+/// combined.
 fn entity(display: &mut Display, arguments: &mut Arguments<'_>) -> Result<(), Wrong> {
-    // Programs differ in the order of these.
+    // These are required, but clients send them in different orders.
     let mut needed = |id| arguments.optional(id).ok_or(Wrong::parameter(Reason::CCF_PARM_MISSING, id));
     needed(ParameterId::IACF_AUTH_OPTIONS)?;
     let name = Value::Text(as_text(needed(ParameterId::CACF_ENTITY_NAME)?)?.to_owned());
@@ -124,10 +129,11 @@ fn entity(display: &mut Display, arguments: &mut Arguments<'_>) -> Result<(), Wr
     Ok(())
 }
 
-/// Bytes of a connection's identifier that are the same for all of a queue manager.
+/// The length in bytes of the connection id prefix (EXTCONN), which is the same for all connections of a
+/// queue manager.
 const EXTERNAL: usize = 16;
 
-/// The identifier of a connection, or how it begins: nothing is every connection.
+/// Parses a connection id or a generic prefix of one. An empty prefix matches every connection.
 fn connection(display: &mut Display, arguments: &mut Arguments<'_>) -> Result<(), Wrong> {
     let generic = arguments.optional(ParameterId::BACF_GENERIC_CONNECTION_ID);
     let parameter = match generic {
@@ -154,7 +160,7 @@ fn connection(display: &mut Display, arguments: &mut Arguments<'_>) -> Result<()
     Ok(())
 }
 
-/// The attributes that are listed. Names and types are always told.
+/// Parses the list of requested attributes. Name and type are always returned.
 fn show(family: &Family, listed: &Parameter) -> Result<Show, Wrong> {
     let ids = match &listed.value {
         ParameterValue::IntList(ids) => ids.as_slice(),
@@ -170,7 +176,8 @@ fn show(family: &Family, listed: &Parameter) -> Result<Show, Wrong> {
                 attributes.extend(group(ObjectKind::QueueManager, "EVENT").unwrap_or_default());
                 continue;
             }
-            // The other groups of the queue manager's attributes: more is told than was asked for.
+            // For the other groups of queue manager attributes, return all attributes, which is more than was
+            // requested.
             ParameterId::IACF_Q_MGR_SYSTEM
             | ParameterId::IACF_Q_MGR_DQM
             | ParameterId::IACF_Q_MGR_CLUSTER
@@ -183,7 +190,8 @@ fn show(family: &Family, listed: &Parameter) -> Result<Show, Wrong> {
             _ => {}
         }
         let Some(row) = family.kinds.iter().find_map(|kind| row_by_selector(kind, *id)) else {
-            // Monitors list all that MQ has, and take what comes.
+            // Monitoring tools request every attribute that IBM MQ has and accept a subset, so skip those
+            // that are unsupported.
             if (1_001..=1_500).contains(id) || ParameterId(*id).name().is_some() {
                 continue;
             }
@@ -195,7 +203,7 @@ fn show(family: &Family, listed: &Parameter) -> Result<Show, Wrong> {
     Ok(Show::Listed(attributes))
 }
 
-/// A value that an object must have to be told.
+/// Adds an attribute value that objects must have to be returned.
 fn select(display: &mut Display, parameter: &Parameter) -> Result<(), Wrong> {
     let selects = display.kinds.iter().any(|kind| {
         matches!(kind, ObjectKind::ChannelStatus | ObjectKind::AuthorityRecord | ObjectKind::EntityAuthority)
@@ -209,7 +217,7 @@ fn select(display: &mut Display, parameter: &Parameter) -> Result<(), Wrong> {
     Ok(())
 }
 
-/// MQCFIF and MQCFSF, as WHERE.
+/// Converts an MQCFIF or MQCFSF filter to a WHERE condition.
 fn filter(family: &Family, parameter: &Parameter) -> Result<Filter, Wrong> {
     let wrong = |reason| Wrong::parameter(reason, parameter.id);
     let no_such = || wrong(unknown(parameter));

@@ -1,4 +1,4 @@
-//! The reasons for what is refused.
+//! Maps errors to PCF reason codes.
 
 use mq_wire::Reason;
 use mq_wire::pcf::ParameterId;
@@ -11,7 +11,8 @@ use crate::table::{Row, row};
 use crate::value::ValueError;
 use crate::words::Attribute;
 
-/// Attributes of channels with reasons of their own: for a value that is not valid, and for a type of channel without them.
+/// The channel attributes that have their own reason codes. The first code is for an invalid value, and the
+/// second for a channel type that lacks the attribute.
 const OF_CHANNELS: &[(Attribute, Reason, Reason)] = {
     use Attribute::*;
     use Reason as R;
@@ -53,7 +54,7 @@ const OF_CHANNELS: &[(Attribute, Reason, Reason)] = {
     ]
 };
 
-/// The reason for a value that does not fit its attribute.
+/// Returns the reason code for an invalid attribute value.
 pub(super) fn wrong_value(kind: ObjectKind, attribute: Attribute, error: &ValueError) -> Reason {
     if kind.is_channel()
         && let Some((_, reason, _)) = OF_CHANNELS.iter().find(|(of, ..)| *of == attribute)
@@ -68,7 +69,7 @@ pub(super) fn wrong_value(kind: ObjectKind, attribute: Attribute, error: &ValueE
     }
 }
 
-/// The reason for an attribute that only channels of other types have.
+/// Returns the reason code for an attribute that only other channel types have.
 pub(super) fn wrong_channel_type(kind: ObjectKind, selector: i32) -> Option<Reason> {
     let has = |attribute| {
         Kinds::CHANNELS
@@ -80,7 +81,7 @@ pub(super) fn wrong_channel_type(kind: ObjectKind, selector: i32) -> Option<Reas
     found.map(|(.., reason)| *reason)
 }
 
-/// The reason for what the queue manager refuses.
+/// Converts a queue manager's refusal to a PCF error.
 pub(super) fn refused(refusal: &Refusal) -> Wrong {
     let of = |kind: ObjectKind, attribute| {
         let id = row(kind, attribute).and_then(Row::selector);
@@ -130,7 +131,7 @@ fn not_found(kind: ObjectKind) -> Reason {
     }
 }
 
-/// The reason that means the same as a message of runmqsc.
+/// Returns the reason code that corresponds to an AMQ message.
 fn of_message(message: Amq) -> Reason {
     match message {
         Amq::LISTENER_ACTIVE => Reason::CCF_LISTENER_RUNNING,
@@ -142,7 +143,7 @@ fn of_message(message: Amq) -> Reason {
         Amq::CHANNEL_AUTH_EXISTS => Reason::CCF_CHLAUTH_ALREADY_EXISTS,
         Amq::CHANNEL_AUTH_NOT_FOUND => Reason::CCF_CHLAUTH_NOT_FOUND,
         Amq::NOT_AUTHORIZED => Reason::NOT_AUTHORIZED,
-        // What this version does not do is answered as where there is no channel initiator.
+        // Report an unimplemented operation as IBM MQ reports a missing channel initiator.
         Amq::NO_EFFECT_YET => Reason::CCF_CHANNEL_INITIATOR_ERROR,
         _ => Reason::CCF_COMMAND_FAILED,
     }

@@ -1,4 +1,4 @@
-//! Attributes as parameters, and back: what the table says of an attribute is all that is needed.
+//! Converts between attribute values and PCF parameters, using only the attribute table.
 
 use bytes::Bytes;
 use mq_wire::pcf::{Parameter, ParameterId, ParameterValue};
@@ -14,14 +14,16 @@ use crate::value::{Value, ValueError};
 use crate::verb::Verb;
 use crate::words::Attribute;
 
-/// MQMON_NOT_AVAILABLE, and MQCOMPRESS_NOT_AVAILABLE, which fills up lists.
+/// MQMON_NOT_AVAILABLE, and also MQCOMPRESS_NOT_AVAILABLE, which is used to pad lists.
 const NOT_AVAILABLE: i32 = -1;
-/// Longest text that has a fixed length in answers; what is longer comes as long as it is.
+/// The maximum length to which strings in responses are padded. Attributes with a larger limit are sent
+/// unpadded.
 const FIXED_MAX: usize = 264;
-/// Selectors of attributes that are bytes (MQBACF): identifiers, which the table has in hexadecimal.
+/// The selectors of byte string attributes (MQBACF). These are ids, which the table holds as hexadecimal
+/// text.
 const BYTES: std::ops::RangeInclusive<i32> = 7_001..=8_000;
 
-/// The attribute that a parameter of a command sets.
+/// Converts a command parameter to the attribute and value that it sets.
 pub(super) fn attribute(
     verb: Verb,
     kind: ObjectKind,
@@ -38,12 +40,12 @@ pub(super) fn attribute(
     Ok((row.attribute(), value))
 }
 
-/// The value of an attribute.
+/// Converts a parameter value to a validated attribute value.
 pub(super) fn read(row: &Row, value: &ParameterValue) -> Result<Value, ValueError> {
     let values = row.values();
     let value = match (values, value) {
         (ValueType::List { of, .. }, ParameterValue::IntList(numbers)) => {
-            // Where it is no value itself, as it is among authorities.
+            // Drop the -1 padding, unless -1 is a valid item, as it is in authority lists.
             let is_value =
                 |number: &&i32| **number != NOT_AVAILABLE || of.value_from_number(**number).is_ok();
             let given = numbers.iter().filter(is_value);
@@ -78,7 +80,7 @@ pub(super) fn read(row: &Row, value: &ParameterValue) -> Result<Value, ValueErro
     Ok(value)
 }
 
-/// An attribute in an answer; none if it has no number.
+/// Encodes an attribute as a response parameter. Returns `None` if it has no selector.
 pub(super) fn parameter(row: &Row, value: &Value) -> Option<Parameter> {
     let selector = row.selector()?;
     let id = ParameterId(selector);
@@ -90,7 +92,7 @@ pub(super) fn parameter(row: &Row, value: &Value) -> Option<Parameter> {
         return Some(Parameter::bytes(id, bytes_of(hexadecimal)));
     }
     Some(match (row.values(), value) {
-        // Both are one number in MQ: the sum of what is set.
+        // PCF encodes OPENOPTS and CONNOPTS as one integer, the bitwise OR of the options.
         (_, Value::List(names)) if row.attribute() == Attribute::OPENOPTS => {
             let set = options(names, "MQOO_").filter_map(OpenOptions::from_name);
             Parameter::int(id, set.fold(0, |sum, option| sum | option.bits()).cast_signed())
@@ -110,7 +112,7 @@ pub(super) fn parameter(row: &Row, value: &Value) -> Option<Parameter> {
         (ValueType::List { .. }, _) => return None,
         (ValueType::Text { max }, Value::Text(text)) => fixed(id, text, max),
         (ValueType::Name, Value::Name(name)) => fixed(id, &name.to_string(), 48),
-        // A name that an object at work has not got.
+        // A name that does not apply to this status entry is sent as blanks.
         (ValueType::Text { .. } | ValueType::Name, _) => fixed(id, "", 48),
         (_, value) => Parameter::int(id, row.number(value).unwrap_or(NOT_AVAILABLE)),
     })
@@ -123,7 +125,7 @@ fn options<'a>(names: &'a [Value], prefix: &'a str) -> impl Iterator<Item = &'a 
     })
 }
 
-/// Text with blanks up to its fixed length, as programs expect it that cut at positions.
+/// Builds a string parameter padded with blanks to its fixed length, for programs that read at fixed offsets.
 pub(super) fn fixed(id: ParameterId, text: &str, length: usize) -> Parameter {
     let length = if length > FIXED_MAX { 0 } else { length };
     Parameter::text(id, format!("{text:length$}"))
@@ -140,13 +142,13 @@ fn texts(id: ParameterId, items: &[Value], length: usize) -> Parameter {
     Parameter { id, value }
 }
 
-/// The bytes of an identifier; what is no pair of digits is left out.
+/// Decodes a hexadecimal id, skipping anything that is not a pair of hex digits.
 pub(super) fn bytes_of(hexadecimal: &str) -> Bytes {
     let pairs = hexadecimal.as_bytes().chunks_exact(2);
     pairs.filter_map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()).collect()
 }
 
-/// What a number of a filter is called, where words stand for numbers.
+/// Returns the keyword for the number in an integer filter, or `None` if the attribute is a plain integer.
 pub(super) fn word(row: &Row, number: i32) -> Result<Option<String>, Reason> {
     let values = if let ValueType::List { of, .. } = row.values() { *of } else { row.values() };
     match values {

@@ -1,4 +1,4 @@
-//! DISPLAY: names, types, attributes, WHERE, and what else selects.
+//! Parses DISPLAY commands, including the name pattern, type, attribute list, WHERE and selection parameters.
 
 use mq_wire::NameError;
 
@@ -13,7 +13,8 @@ use crate::value::Value;
 use crate::verb::{Noun, Verb};
 use crate::words::Attribute;
 
-/// Words of DISPLAY that change nothing here: what they add belongs to parts of MQ that are not offered, or is shown anyway.
+/// DISPLAY keywords that are accepted and ignored, because they request unsupported MQ features or data that
+/// is always shown.
 const WITHOUT_EFFECT: &[&str] = &["CHINIT", "CLUSINFO", "CURRENT", "MONITOR", "SYSTEM", "CLUSTER", "PUBSUB"];
 
 impl Resolver {
@@ -30,7 +31,7 @@ impl Resolver {
         let (mut all, mut identified, mut listed) = (false, false, Vec::new());
         let (of_status, selects) = (noun.kinds.iter().all(is_status), selects(noun.kinds));
         let names = |word: &str| noun.kinds.iter().any(|kind| kind.name_word() == word);
-        // The status may be of a queue or of its handles, of a connection or of its handles: the first unless it is said.
+        // A status display defaults to queues or connections. Their handles must be requested with TYPE.
         if let Some(kind) = noun.kinds.iter().next().filter(|_| of_status) {
             display.kinds = Kinds::of(&[kind]);
         }
@@ -43,7 +44,7 @@ impl Resolver {
                     self.once(word, "WHERE");
                     display.filter = Some(self.filter(noun.kinds, parameter)?);
                 }
-                // Name and type are shown always; a value selects the type.
+                // Name and type are always shown. A type keyword with a value selects that type.
                 word if names(word) && parameter.values.is_none() => identified = true,
                 "TYPE" | "QTYPE" | "CHLTYPE" | "AUTHTYPE" if is_type(noun.kinds, &value) => {
                     self.once(word, "TYPE");
@@ -119,7 +120,7 @@ impl Resolver {
         Ok(Kinds::of(&[self.type_of(kinds, parameter)?]))
     }
 
-    /// A value that an object must have to be shown.
+    /// Adds an attribute value that objects must have to be shown.
     fn select(&mut self, display: &mut Display, parameter: &Parameter) {
         let keyword = &parameter.keyword;
         let word = keyword.value();
@@ -158,7 +159,7 @@ impl Resolver {
             .then_some(attribute)
     }
 
-    /// An attribute to show, or a word that stands for several.
+    /// Adds an attribute, or a named group of attributes, to the list to show.
     fn listed(&mut self, kinds: Kinds, parameter: &Parameter, word: &str, listed: &mut Vec<Attribute>) {
         self.bare(parameter);
         self.once(&parameter.keyword, word);
@@ -206,7 +207,7 @@ impl Resolver {
 
 fn is_type(kinds: Kinds, word: &str) -> bool {
     let word = if word == "QTYPE" { "TYPE" } else { word };
-    // Channels know TYPE as well.
+    // Channels accept TYPE as a synonym of CHLTYPE.
     let other = if word == "TYPE" { "CHLTYPE" } else { word };
     kinds.iter().any(|kind| kind.type_words().is_some_and(|(known, _)| known == word || known == other))
 }
@@ -215,7 +216,7 @@ fn is_status(kind: ObjectKind) -> bool {
     kind.space() == crate::kind::Space::Status
 }
 
-/// Whether values beside the name select.
+/// Returns `true` if DISPLAY accepts selection parameters other than the name for these kinds.
 fn selects(kinds: Kinds) -> bool {
     kinds.iter().any(|kind| {
         kind == ObjectKind::ChannelStatus
@@ -225,7 +226,7 @@ fn selects(kinds: Kinds) -> bool {
     })
 }
 
-/// Kinds of which a generic name shows all that there is.
+/// Returns `true` if DISPLAY shows all attributes of these kinds even for a generic name.
 fn is_always_whole(kinds: Kinds) -> bool {
     let of_authority = |kind| matches!(kind, ObjectKind::AuthorityRecord | ObjectKind::EntityAuthority);
     kinds.iter().any(|kind| Kinds::CHANNEL_AUTHS.contains(kind) || of_authority(kind))

@@ -1,4 +1,5 @@
-//! CLEAR, MOVE, PING, REFRESH, RESET, RESOLVE, RESUME, START, STOP, SUSPEND.
+//! Parses the operational commands: CLEAR, MOVE, PING, REFRESH, RESET, RESOLVE, RESUME, START, STOP and
+//! SUSPEND.
 
 use mq_wire::{Chars, QName};
 
@@ -8,13 +9,13 @@ use crate::error::Mistake;
 use crate::parse::Parameter;
 use crate::verb::{Noun, Verb};
 
-/// The most that a sequence number can be.
+/// The maximum channel sequence number.
 pub(crate) const SEQUENCE_MAX: i32 = 999_999_999;
-/// Bytes of PING CHANNEL.
+/// The minimum, maximum and default data length of PING CHANNEL, in bytes.
 pub(crate) const PING_BYTES: (i32, i32, i32) = (16, 32_768, 64);
-/// The initiation queue of START CHINIT without INITQ.
+/// The default initiation queue for START CHINIT.
 pub(crate) const INITIATION_QUEUE: &str = "SYSTEM.CHANNEL.INITQ";
-/// The listener of START LISTENER without a name.
+/// The default listener for START LISTENER.
 pub(crate) const DEFAULT_LISTENER: &str = "SYSTEM.DEFAULT.LISTENER.TCP";
 
 impl Resolver {
@@ -69,7 +70,8 @@ impl Resolver {
             (Verb::Refresh, "SECURITY") => self.refresh_security(object, rest),
             (Verb::Start, _) => self.start(noun, object, rest),
             (Verb::Stop, _) => self.stop(noun, object, rest),
-            // Clusters, and what else is not offered: its parameters say where, and there is no such place.
+            // Commands for clusters and other unsupported features do nothing, so their parameters are not
+            // checked.
             _ => Ok(Command::NoEffect { verb, noun: noun.word }),
         }
     }
@@ -150,7 +152,7 @@ impl Resolver {
         }
     }
 
-    /// REFRESH SECURITY, with `(*)` behind it or not.
+    /// Parses REFRESH SECURITY, optionally followed by `(*)`.
     fn refresh_security(&mut self, object: &Parameter, rest: &[Parameter]) -> Result<Command, Hopeless> {
         if object.values.is_some() && self.one(object).is_none_or(|value| value.text != "*") {
             self.bare(object);
@@ -211,7 +213,8 @@ impl Resolver {
         self.checked(value, 48)
     }
 
-    /// What is started or stopped, and its name: the listener of TCP and the channel initiator need none.
+    /// Returns the target of START or STOP and its name. The TCP listener and the channel initiator have
+    /// default names.
     fn what_runs(
         &mut self,
         noun: &Noun,
@@ -245,7 +248,7 @@ impl Resolver {
         let connection = self.one_word(object)?;
         for parameter in rest {
             match parameter.keyword.value().as_str() {
-                // What identifies the queue manager in the identifier.
+                // EXTCONN is the part of the connection id that identifies the queue manager, and is ignored.
                 "EXTCONN" => _ = self.one_word(parameter)?,
                 _ => self.unknown(Verb::Stop, parameter),
             }
@@ -290,7 +293,7 @@ impl Resolver {
                 _ => self.unknown(Verb::Stop, parameter),
             }
         }
-        // One of several instances starts again by itself, the channel does not.
+        // By default a channel stays stopped, but a selected instance may restart automatically.
         let all = queue_manager.is_none() && connection.is_none();
         let stays_stopped = status.unwrap_or(all);
         let stop = StopChannel { name, mode, stays_stopped, queue_manager, connection, ignore_state };

@@ -1,4 +1,4 @@
-//! SET CHLAUTH, SET AUTHREC and DELETE AUTHREC.
+//! Parses SET CHLAUTH, SET AUTHREC and DELETE AUTHREC.
 
 use mq_wire::{Chars, ObjectName};
 
@@ -66,7 +66,7 @@ impl Resolver {
         )
     }
 
-    /// Refuses a record that can never match.
+    /// Rejects a record that can never match.
     fn matchable(
         &mut self,
         command: Command,
@@ -81,7 +81,7 @@ impl Resolver {
         self.hopeless(&blamed.keyword, Mistake::Conflict { word: found.subject(), why: found.why })
     }
 
-    /// What identifies a record must be there, and what must go with it.
+    /// Checks that a record has its key attribute, and that MCAUSER is consistent with USERSRC.
     fn whole_record(
         &mut self,
         kind: ObjectKind,
@@ -129,7 +129,8 @@ impl Resolver {
                 "PROFILE" => {
                     self.once(&parameter.keyword, &word);
                     let Some(value) = self.one(parameter) else { return Err(Hopeless) };
-                    // A record of an earlier release may be spelt in capitals, and must be removable.
+                    // An earlier release may have stored this profile in upper case, and that record must
+                    // remain deletable.
                     let is_class = !delete && value.text.eq_ignore_ascii_case("@class");
                     profile = Some(if is_class {
                         Name::checked(ObjectName(Chars::cut("@class")))
@@ -158,7 +159,7 @@ impl Resolver {
         self.matchable(Command::SetAuthority(SetAuthority { profile, delete, attributes }), object, rest)
     }
 
-    /// A name that may have wildcards in it.
+    /// Validates a profile name, which may contain wildcards.
     fn profile(&mut self, word: &Word, length_max: usize) -> Result<Name, Hopeless> {
         let text = word.value();
         let text = text.trim_end();

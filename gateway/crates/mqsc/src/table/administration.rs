@@ -73,7 +73,8 @@ pub(super) static SERVICE: &[Row] = &[
     set(S, STOPCMD, 2081, text(255), Blank).if_allowed(),
 ];
 
-/// MQAT: words, or the number of a type of one's own. The first word for a number is the one that is printed.
+/// MQAT: a keyword, or the number of a user-defined type. If several keywords share a number, the first is
+/// printed.
 const APPLICATION_TYPE: ValueType = ValueType::Int {
     min: 0,
     max: MAX,

@@ -73,7 +73,7 @@ pub(super) static CHANNEL_AUTH: &[Row] = &[
 const AUTHORITY_RECORD: Kinds = Kinds::of(&[O::AuthorityRecord]);
 const AUTHORITY_SHOWN: Kinds = AUTHORITY_RECORD.and(Kinds::of(&[O::EntityAuthority]));
 
-/// What is shown first, in the order in which MQ shows it.
+/// The attributes of authority records. The displayed ones are listed first, in IBM MQ's order.
 pub(super) static AUTHORITY: &[Row] = &[
     shown(AUTHORITY_SHOWN, ENTITY, 3068, text(64)),
     shown(AUTHORITY_SHOWN, ENTTYPE, 1118, Choice(&[(K::PRINCIPAL, 1), (K::GROUP, 2)])),
@@ -86,7 +86,8 @@ pub(super) static AUTHORITY: &[Row] = &[
     set(AUTHORITY_RECORD, SERVCOMP, UNNUMBERED, text(48), Blank).never(),
 ];
 
-/// Behind the record that decides about a connection: as whom it acts, or why it is refused.
+/// The result of MATCH(RUNCHECK), shown after the matching record: the user that the connection would run as,
+/// or the reason it would be refused.
 pub(super) static CHANNEL_CHECK: &[Row] = &[
     shown(Kinds::of(&[O::ChannelCheck]), MCAUSER, 3527, text(64)),
     shown(Kinds::of(&[O::ChannelCheck]), DESCR, 2118, text(1024)),
@@ -97,7 +98,7 @@ const CHECK: ValueType = Choice(&[(K::NONE, 1), (K::OPTIONAL, 0), (K::REQUIRED, 
 const CHECK_LOCAL: ValueType = CHECK;
 const CHECK_RECORD: ValueType = Choice(&[(K::ASQMGR, 4), (K::REQUIRED, 3), (K::REQDADM, 2)]);
 const GROUPS: ValueType = Choice(&[(K::OS, 0), (K::SEARCHGRP, 1), (K::SEARCHUSR, 2), (K::SRCHGRPSN, 3)]);
-/// MQAUTH, and the words that stand for several.
+/// MQAUTH values, including the keywords for groups of authorities.
 const AUTHORITIES: ValueType = List {
     of: &Choice(&[
         (K::ALTUSR, 1),

@@ -1,5 +1,5 @@
-//! Attributes of channels, in alphabetical order. What is there only for clusters, telemetry and AMQP is
-//! kept and shown.
+//! Attributes of channels, in alphabetical order. Those for clusters, telemetry and AMQP are only stored and
+//! displayed.
 
 use Attribute::*;
 use Initial::{Blank, Int, Text, Word, Words};
@@ -11,26 +11,26 @@ use crate::kind::{Kinds, ObjectKind as O};
 use crate::words::Keyword as K;
 
 const CLUSTER_CHANNELS: Kinds = Kinds::of(&[O::ClusterSender, O::ClusterReceiver]);
-/// Ends that take messages off a transmission queue.
+/// The channel types that read from a transmission queue.
 const SENDING: Kinds = Kinds::of(&[O::Sender, O::Server]);
 const RECEIVING: Kinds = Kinds::of(&[O::Receiver, O::Requester]);
 const MESSAGES: Kinds = SENDING.and(RECEIVING).and(CLUSTER_CHANNELS);
 const SENDERS: Kinds = SENDING.and(CLUSTER_CHANNELS);
 const RECEIVERS: Kinds = RECEIVING.and(Kinds::of(&[O::ClusterReceiver]));
-/// Those that may begin a connection.
+/// The channel types that can initiate a connection.
 const CALLERS: Kinds = SENDERS.and(Kinds::of(&[O::Requester, O::ClientConnection]));
-/// Those that know their partner as a user.
+/// The channel types that have USERID and PASSWORD, for logging in to the channel partner.
 const USERS: Kinds = SENDING.and(Kinds::of(&[O::Requester, O::ClientConnection, O::ClusterSender]));
 const SVRCONN: Kinds = Kinds::of(&[O::ServerConnection]);
 const CLNTCONN: Kinds = Kinds::of(&[O::ClientConnection]);
 const MQI: Kinds = SVRCONN.and(CLNTCONN);
-/// The channels of MQ's own protocol.
+/// The channel types that use MQ's native protocol.
 const OWN: Kinds = MESSAGES.and(MQI);
 const MQTT: Kinds = Kinds::of(&[O::TelemetryChannel]);
 const AMQP: Kinds = Kinds::of(&[O::AmqpChannel]);
 const FOREIGN: Kinds = MQTT.and(AMQP);
 const ALL: Kinds = Kinds::CHANNELS;
-/// Process or thread by default.
+/// The channel types whose MCATYPE defaults to PROCESS rather than THREAD.
 const PROCESSES: Kinds = SENDING.and(Kinds::of(&[O::Requester]));
 const CLUSTER_RECEIVER: Kinds = Kinds::of(&[O::ClusterReceiver]);
 const CALLED: Kinds =
@@ -38,7 +38,7 @@ const CALLED: Kinds =
 
 const MAX: i32 = 999_999_999;
 
-/// Up to eight exits or their data, by position.
+/// Up to eight exit names. `EXIT_DATA` holds their data at the same positions.
 const EXITS: ValueType = List { of: &text(128), max: 8 };
 const EXIT_DATA: ValueType = List { of: &text(32), max: 8 };
 

@@ -1,5 +1,7 @@
-//! Attributes of topics, subscriptions and communication information, in alphabetical order. Publish/subscribe is not offered: they
-//! are checked, kept and shown, so that scripts with them run and dumps are whole.
+//! Attributes of topics, subscriptions and communication information, in alphabetical order.
+//!
+//! Publish/subscribe is not supported. These objects are validated, stored and displayed so that scripts that
+//! define them run and dumps are complete.
 
 use Attribute::*;
 use Initial::{Blank, Int, Text, Word};

@@ -1,4 +1,4 @@
-//! Attributes of queues (order of 4.5, later additions at their place in the alphabet).
+//! Attributes of queues, in print order, which is mostly alphabetical.
 
 use Attribute::*;
 use Initial::{Blank, Flag, Int, Word};
@@ -99,5 +99,5 @@ const PROPERTIES: ValueType =
     Choice(&[(K::COMPAT, 0), (K::NONE, 1), (K::ALL, 2), (K::FORCE, 3), (K::V6COMPAT, 4)]);
 const EXPIRY_CAP: ValueType =
     ValueType::Int { min: 0, max: MAX, words: &[(K::NOLIMIT, -1), (K::ASPARENT, -2)] };
-/// Megabytes.
+/// The MAXFSIZE range, in megabytes.
 const FILE_SIZE: ValueType = ValueType::Int { min: 20, max: 267_386_880, words: &[(K::DEFAULT, -1)] };

@@ -109,7 +109,7 @@ pub(super) static ROWS: &[Row] = &[
     shown(Q, VERSION, 2120, text(8)),
 ];
 
-/// What `DISPLAY QMGR EVENT` stands for: all event switches.
+/// The event switches that `DISPLAY QMGR EVENT` shows.
 pub(super) const EVENTS: &[Attribute] = &[
     AUTHOREV, CHADEV, CHLEV, CMDEV, CONFIGEV, INHIBTEV, LOCALEV, LOGGEREV, PERFMEV, REMOTEEV, SSLEV, STRSTPEV,
 ];
@@ -123,6 +123,6 @@ const RECORDING: ValueType = Choice(&[(K::MSG, 2), (K::QUEUE, 1), (K::DISABLED, 
 const PUBLISH_MODE: ValueType = Choice(&[(K::ENABLED, 2), (K::COMPAT, 1), (K::DISABLED, 0)]);
 const UNDELIVERED: ValueType = Choice(&[(K::DISCARD, 2), (K::KEEP, 3), (K::NORMAL, 0), (K::SAFE, 1)]);
 const CONTROL: ValueType = Choice(&[(K::QMGR, 0), (K::MANUAL, 2)]);
-/// These two have further words: see [`ValueType::added_words`].
+/// This type and `EVENT_SCOPE` accept further keywords. See [`ValueType::added_words`].
 pub(super) const SUITE_B: ValueType = Choice(&[(K::NONE, 1)]);
 pub(super) const EVENT_SCOPE: ValueType = Choice(&[]);

@@ -1,5 +1,5 @@
-//! What DISPLAY shows of things at work: queues, handles, connections, channels, listeners, services, the queue manager,
-//! in alphabetical order. None of it can be set.
+//! The read-only status attributes of queues, handles, connections, channels, listeners, services and the
+//! queue manager. Each table is in alphabetical order.
 
 use Attribute::*;
 use ValueType::{Choice, List, Name};
@@ -13,7 +13,7 @@ const MAX: i32 = i32::MAX;
 
 const DATE: ValueType = text(12);
 const TIME: ValueType = text(8);
-/// A unit of work's or a connection's identifier in hexadecimal.
+/// The id of a unit of work or a connection, in hexadecimal.
 const HEX: ValueType = text(64);
 const RUN_STATE: ValueType =
     Choice(&[(K::STOPPED, 0), (K::STARTING, 1), (K::RUNNING, 2), (K::STOPPING, 3), (K::RETRYING, 4)]);
@@ -54,7 +54,8 @@ pub(super) static QUEUE: &[Row] = &[
 
 const R: Kinds = Kinds::of(&[O::QueueStatistics]);
 
-/// Since the reset before: the most that was on it, what was put and got, and how many seconds that took.
+/// The statistics since the last reset: the peak depth, the numbers of puts and gets, and the interval in
+/// seconds.
 pub(super) static QUEUE_STATISTICS: &[Row] = &[
     shown(R, HIQDEPTH, 36, int(0, MAX)),
     shown(R, MSGSIN, 37, int(0, MAX)),

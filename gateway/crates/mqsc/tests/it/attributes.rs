@@ -1,9 +1,12 @@
-//! `gateway/docs/reference/attributes.md`: every attribute with its number, default and verbs, and the test in which it changes what happens, or
-//! why it does not. The tables say the first, `attributes.txt` beside this file the second.
+//! Generates and checks `gateway/docs/reference/attributes.md`.
+//!
+//! The page lists each attribute's selector, default and verbs, taken from the tables. It also names the test
+//! that shows the attribute's effect, or gives the reason that it has none, taken from `attributes.txt` in
+//! this directory.
 //!
 //! Regenerate the page with `MQE_UPDATE=1 cargo test -p mqsc references`.
 
-// Helpers of tests fail as loudly as the tests.
+// Test helpers may panic, like the tests themselves.
 #![allow(clippy::unwrap_used, reason = "a test fails loudly")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use mqsc::{Effect, ObjectKind, Row, Value, Verb, rows};
 
-/// What the page has a chapter for: objects that share a table.
+/// The sections of the page. Each covers the kinds that share a table.
 const FAMILIES: &[(&str, &[ObjectKind])] = {
     use ObjectKind::*;
     &[
@@ -58,12 +61,12 @@ const FAMILIES: &[(&str, &[ObjectKind])] = {
     ]
 };
 
-/// What `attributes.txt` says of an attribute.
+/// An entry of `attributes.txt` for one attribute.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Evidence {
-    /// The name of a test.
+    /// The name of the test that shows the attribute's effect.
     Test(String),
-    /// Why it has no effect.
+    /// The reason that the attribute has no effect.
     None(String),
 }
 
@@ -71,7 +74,8 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..")
 }
 
-/// By family and word. A line has words, a colon, and `test NAME` or the reason.
+/// Parses `attributes.txt`, keyed by section and attribute. Each line has attribute names, a colon, and
+/// either `test NAME` or a reason.
 fn evidence() -> BTreeMap<(String, String), Vec<Evidence>> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/attributes.txt");
     let (mut family, mut found) = (String::new(), BTreeMap::new());
@@ -93,7 +97,7 @@ fn evidence() -> BTreeMap<(String, String), Vec<Evidence>> {
     found
 }
 
-/// The names of all functions of the workspace that a test could be.
+/// Collects the names of all test functions under `folder`.
 fn functions(folder: &Path, names: &mut BTreeSet<String>) {
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
@@ -102,7 +106,7 @@ fn functions(folder: &Path, names: &mut BTreeSet<String>) {
             functions(&path, names);
         } else if name.ends_with(".rs") {
             let text = fs::read_to_string(&path).unwrap();
-            // Behind the attribute that makes it one, whatever stands between.
+            // Take the first function after each test attribute, skipping anything in between.
             for test in text.split("test]").skip(1) {
                 let name = test.split("fn ").nth(1).and_then(|rest| rest.split('(').next());
                 names.extend(name.map(str::to_owned));
@@ -172,12 +176,12 @@ fn references_list_every_attribute_with_a_test_or_a_reason() {
                     wrong.push(format!("{family}: {attribute} names the test {test}, which does not exist"));
                 }
             }
-            // Kinds that differ in what is shown have a line each.
+            // Kinds whose cells differ get separate table rows.
             let mut lines: Vec<(Vec<&str>, String)> = Vec::new();
             for kind in *kinds {
                 let Some(row) = rows(*kind).find(|row| row.word() == attribute) else { continue };
                 let has_effect = matches!(row.effect(), Effect::Now | Effect::IfAllowed);
-                // What is only shown can be blank for ever.
+                // A read-only attribute may always be blank, so either a test or a reason is accepted.
                 let only_shown = row.default_value().is_none();
                 let fits = |said: &&Evidence| only_shown || matches!(said, Evidence::Test(_)) == has_effect;
                 let said = match said.iter().find(fits) {

@@ -1,5 +1,5 @@
-//! The scripts of `tests/cases/mqsc`: what each command says, or what is wrong with it, against `expected.json`. What
-//! becomes of the commands in a queue manager is tested where there is one.
+//! Parses the scripts in `tests/cases/mqsc` and compares the commands and errors with `expected.json`.
+//! Executing the commands is tested with the queue manager.
 
 use std::fs;
 use std::path::PathBuf;
@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use mqsc::{Attributes, Command, Effect, Located, Name, Runs, Stop, Value, read_script, row};
 use serde_json::Value as Json;
 
-/// How many commands had which outcome.
+/// The number of commands with each parse result.
 #[derive(Default, Debug)]
 struct Counts {
     understood: usize,
@@ -109,7 +109,8 @@ fn check_content(command: &Command, expected: &Json) -> Result<(), String> {
             if word == "CHLTYPE" {
                 continue;
             }
-            // What neither the command nor a default gives comes from another object.
+            // Skip attributes that neither the command nor the defaults supply. They are copied from another
+            // object.
             if let Some((attribute, value)) =
                 attributes.iter().find(|(attribute, _)| attribute.word() == word)
             {
@@ -136,7 +137,7 @@ fn check_content(command: &Command, expected: &Json) -> Result<(), String> {
     check_effect(command, expected)
 }
 
-/// What has no effect must be known to have none.
+/// Checks that a command without effect is reported as such.
 fn check_effect(command: &Command, expected: &Json) -> Result<(), String> {
     let says_so = command.effect() != Effect::Now || !command.without_effect().is_empty();
     if expected["outcome"] == "accepted-not-enforced" && !says_so {
@@ -145,7 +146,7 @@ fn check_effect(command: &Command, expected: &Json) -> Result<(), String> {
     Ok(())
 }
 
-/// Commands without a kind and attributes.
+/// Checks a command that has no object kind or attributes.
 fn check_other(command: &Command, expected: &Json) -> Result<(), String> {
     let runs = |what: &Runs| match what {
         Runs::Channel => "CHANNEL",
@@ -180,7 +181,7 @@ fn check_other(command: &Command, expected: &Json) -> Result<(), String> {
     check_effect(command, expected)
 }
 
-/// A value as `expected.json` writes it.
+/// Converts a value to the form used in `expected.json`.
 fn as_json(value: &Value) -> Json {
     match value {
         Value::Int(number) => Json::from(*number),

@@ -1,4 +1,4 @@
-//! Commands as text in, what they say or what is wrong with them out; and the way back.
+//! Tests of parsing MQSC text into commands or errors, and of printing outcomes and definitions.
 
 use mq_wire::{ChannelName, QName};
 use mqsc::{
@@ -7,7 +7,7 @@ use mqsc::{
 };
 use pretty_assertions::assert_eq;
 
-/// What a command says, in short.
+/// Returns a short description of the parsed command or of its errors.
 fn said(text: &str) -> String {
     let command = match read_command(text) {
         Ok(command) => command,

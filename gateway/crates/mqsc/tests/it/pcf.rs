@@ -1,4 +1,5 @@
-//! Commands as messages: what one says is what the same words of MQSC say, and what is answered reads back.
+//! Tests that PCF commands parse to the same commands as their MQSC equivalents, and that responses can be
+//! parsed back.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "what is answered otherwise fails the test")]
 
 use mq_wire::pcf::{
@@ -34,7 +35,7 @@ fn text_filter(id: P, operator: Operator, text: &str) -> Parameter {
     Parameter { id, value }
 }
 
-/// The message says the same as the words.
+/// Asserts that a PCF message parses to the same command as the MQSC text.
 #[track_caller]
 fn check(mqsc: &str, command: CommandId, parameters: Vec<Parameter>) {
     let said = read(&message(command, parameters)).map(|(command, _)| command);
@@ -150,7 +151,7 @@ fn inquiries() {
         CommandId::INQUIRE_CHANNEL_STATUS,
         vec![text(P::CACH_CHANNEL_NAME, "*")],
     );
-    // What monitors ask for and is not told here is passed over.
+    // Unsupported attributes that monitoring tools request are skipped.
     let attributes = Parameter::ints(P::IACH_CHANNEL_INSTANCE_ATTRS, [1527, 1351, 1534]);
     let current = int(P::IACH_CHANNEL_INSTANCE_TYPE, 1011);
     check(
@@ -212,7 +213,8 @@ fn what_acts() {
     check("DISPLAY QLOCAL(*) WHERE(CURDEPTH GT 1)", CommandId::ESCAPE, escape);
 }
 
-/// Reason of the first message, the parameter that it names; and that the last one is the summary.
+/// Returns the reason code of the first response and the parameter that it names. Asserts that the second
+/// response is the failure summary.
 fn refused(answers: &[Message]) -> (i32, Option<i32>) {
     let [first, last] = answers else { panic!("{answers:?}") };
     assert_eq!((first.header.control, last.header.control), (Control::NotLast, Control::Last));
@@ -310,7 +312,7 @@ fn text_of_mqsc_is_answered_with_text() {
     assert!(cc == CompCode::FAILED && said.contains("MAXDEPTH") && said.contains("column 11"), "{said}");
 }
 
-/// What an inquiry answers, with CREATE in front, is the same object.
+/// The parameters of an inquiry response, sent as a CREATE command, define the same object.
 #[test]
 fn what_is_answered_creates_the_same_again() {
     use mq_wire::Coding;

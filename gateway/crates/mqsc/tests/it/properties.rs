@@ -1,4 +1,4 @@
-//! What holds for any input: what is printed reads back to the same, and nothing that comes from outside panics.
+//! Property tests: printed definitions parse back to the same command, and no input causes a panic.
 
 use mq_wire::pcf::{CommandId, Control, Header, Message, Operator, Parameter, ParameterId, ParameterValue};
 use mq_wire::{Ccsid, Chars, ObjectName};
@@ -9,7 +9,7 @@ use mqsc::{
 use proptest::prelude::*;
 use proptest::sample::select;
 
-/// The fuzz body: any bytes are a script; every mistake has a place within it.
+/// Parses arbitrary bytes as a script, and checks that every error has a position inside it.
 fn read_anything(bytes: &[u8]) {
     let lines = bytes.split(|byte| *byte == b'\n').count() as u32;
     let script = read_script("fuzz", bytes);
@@ -32,7 +32,7 @@ fn value(of: ValueType) -> BoxedStrategy<Value> {
             prop_oneof![min..=max, select(words)].prop_map(Value::Int).boxed()
         }
         ValueType::Text { max } => {
-            // Trailing blanks have no meaning and are not kept.
+            // Trailing blanks are insignificant and are trimmed.
             let text = proptest::collection::vec(
                 prop_oneof![select(" '+-*;(),\t".chars().collect::<Vec<_>>()), any::<char>()],
                 0..=max,
@@ -52,7 +52,7 @@ fn value(of: ValueType) -> BoxedStrategy<Value> {
         }
         ValueType::Flag => any::<bool>().prop_map(Value::Flag).boxed(),
         ValueType::List { of, max } => {
-            // One blank item is the empty list, and a list of words has at least one.
+            // A single blank item means the empty list, and a keyword list has at least one item.
             let up_to = |most| proptest::collection::vec(value(*of), 1..=most);
             let list = prop_oneof![up_to(max.min(2)), up_to(max)];
             list.prop_map(|mut items| {
@@ -95,7 +95,7 @@ proptest! {
     fn what_is_printed_reads_back((kind, name, values, replace) in object()) {
         let mut attributes = Attributes::new();
         for (row, value) in values {
-            // Attributes that go into a fixed-length field refuse some text outside ASCII.
+            // Attributes that are copied to a fixed-length field reject some non-ASCII text.
             if matches!(&value, Value::Text(text) if !text.is_ascii()) && row.check(&value).is_err() {
                 continue;
             }
@@ -134,7 +134,7 @@ proptest! {
     }
 }
 
-/// A parameter: of those that commands have, mostly of the type that it has there.
+/// Generates a parameter, usually with an id and a type that real commands use.
 fn parameter() -> impl Strategy<Value = Parameter> {
     let names = select(vec![2016, 2030, 2012, 3501, 3554, 2007, 2029, 3007, 3008, 3014, 2015]);
     let numbers = prop_oneof![select(vec![20, 1511, 1017, 1103, 1110, 1006, 1016]), 1..2_000, 1_000..1_200];
@@ -161,7 +161,7 @@ fn parameter() -> impl Strategy<Value = Parameter> {
     prop_oneof![named, numbered]
 }
 
-/// Pieces from which something like a command comes about now and then.
+/// Fragments whose random concatenation sometimes forms a valid command.
 const WORDS: &[&str] = &[
     "define ",
     "ALTER ",
@@ -217,7 +217,7 @@ fn every_truncation_of_the_scripts_is_read() {
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/cases/mqsc");
     for entry in std::fs::read_dir(folder).unwrap() {
         let bytes = std::fs::read(entry.unwrap().path()).unwrap();
-        // The expectations are text as well as any, only longer.
+        // `expected.json` is also usable as input, but it is long, so limit the length.
         let bytes = &bytes[..bytes.len().min(4_000)];
         for end in (0..bytes.len()).step_by(7) {
             read_anything(&bytes[..end]);
