@@ -1,9 +1,9 @@
-//! An outside crate that uses the public API of release 0.1.0. It is only compiled: a change that breaks such a crate
-//! breaks this one.
+//! An outside crate that uses the public API of release 0.1.0. It is only compiled: a change that breaks such
+//! a crate breaks this one.
 //!
-//! The included files were generated from that release's rustdoc, and are never edited. They name public paths, call
-//! functions with their argument and result types, construct and match exhaustive types, and implement traits.
-//! testing.md#compatibility lists what they omit.
+//! The included files were generated from that release's rustdoc, and are never edited. They name public
+//! paths, call functions with their argument and result types, construct and match exhaustive types, and
+//! implement traits. testing.md#compatibility lists what they omit.
 
 #![allow(warnings, clippy::all, clippy::restriction, reason = "frozen code that is never run")]
 
@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 
-/// Stands for a value of any type.
+/// A placeholder for a value of any type.
 fn v<T>() -> T {
     unreachable!()
 }

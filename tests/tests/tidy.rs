@@ -1,4 +1,5 @@
-//! The rules of the house, held on the workspace as it is. What they are is in the library of this package.
+//! Checks the workspace against the project's layout rules, which are implemented in
+//! `integration_tests::tidy`.
 
 use std::io;
 use std::path::PathBuf;
@@ -25,7 +26,8 @@ fn every_package_is_seen() {
     assert!(files.iter().filter(|file| file.is_rust()).count() > 40);
 }
 
-/// Its table of what proves which rule is believed: a test that is gone or has another name now must not stand there.
+/// Readers rely on that page's table of rules and their tests, so it must not name a test that was removed or
+/// renamed.
 #[test]
 fn every_test_that_the_exactly_once_page_names_exists() {
     let files = workspace().unwrap();
@@ -42,7 +44,7 @@ fn every_test_that_the_exactly_once_page_names_exists() {
     }
 }
 
-/// What stands between backticks.
+/// Returns the parts of `line` that are enclosed in backticks.
 fn quoted(line: &str) -> impl Iterator<Item = &str> {
     line.split('`').skip(1).step_by(2)
 }
@@ -53,13 +55,14 @@ fn a_planted_violation_of_the_real_tree_is_found() {
     files.retain(File::is_manifest);
     let before = problems(&files).len();
     files.push(File::new("gateway/crates/qmgr/src/planted.rs", "use std::fs;\nfn f() { todo!() }\n"));
-    // No opening, std::fs, todo!.
+    // The three violations are the missing module comment, `std::fs` and `todo!`.
     assert_eq!(problems(&files).len(), before + 3);
 }
 
-/// Returns the constants that number a stored format, each as `FILE: NAME = VALUE`.
+/// Returns the version and magic constants of the stored formats, each as `FILE: NAME = VALUE`.
 fn stored_formats(files: &[File]) -> Vec<String> {
-    // These constants belong to protocols, to foreign files, or to the index, which any version can rebuild.
+    // The constants in these paths belong to protocols, to third-party file formats, or to the index, which
+    // any version can rebuild.
     const NOT_STORED: [&str; 8] = [
         "/mq-wire/",
         "/mq-channel/",
@@ -86,7 +89,8 @@ fn stored_formats(files: &[File]) -> Vec<String> {
     found
 }
 
-/// Operators tell from the version whether a program can read a data directory, so one version has one set of formats.
+/// Operators use the version to decide whether a program can read a data directory, so each version must have
+/// exactly one set of formats.
 #[test]
 fn a_changed_format_needs_a_new_version() {
     let (files, version) = (workspace().unwrap(), env!("CARGO_PKG_VERSION"));

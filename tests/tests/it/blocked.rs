@@ -1,4 +1,4 @@
-//! A message that has to wait keeps its place and its reports, and `status` says why it waits.
+//! A blocked message keeps its position and its reports, and `status` shows why it is blocked.
 
 use std::time::Duration;
 
@@ -21,7 +21,8 @@ fn started(mut service: Service) -> Service {
     service
 }
 
-/// Runs a test with a local and with a remote source. It gets the applications' queue manager and the gateway.
+/// Runs `test` with a local source and then with a remote source. Its arguments are the applications' queue
+/// manager and the gateway.
 fn with_each_source(config: &str, test: impl Fn(&Service, &Service)) {
     let local = started(Service::prepare(GATEWAY).with_config(config));
     test(&local, &local);
@@ -59,7 +60,7 @@ fn a_message_is_discarded_only_with_its_report() {
             app(source).put_md("ORDERS%DEV1", "GATE1", md.clone(), data).unwrap();
         }
         gateway.wait_until_problem("a message for ORDERS%DEV1 at GATE1 is waiting");
-        // Each attempt of a remote source gets the message, and then backs it out.
+        // Poll the depth, because a remote source gets the message and backs it out on each attempt.
         wait::until("only the second message is left", TIME, || (source.depth("GATE1") == 1).then_some(()));
         source.mqsc(&format!("ALTER QLOCAL({REPORTS}) MAXDEPTH(1)"));
         let report = next(source, REPORTS);
@@ -130,7 +131,7 @@ fn a_shared_body_counts_once_in_the_gateway_limit() {
     for _ in 0..3 {
         app(&gateway).put_one("FIRMWARE%DEV1", "GATE1", vec![8; 2_000_000]).unwrap();
     }
-    // Bodies that are not shared still reach the limit.
+    // Bodies that are not shared each count towards the limit.
     gateway.wait_until_problem("total_bytes_max");
     assert!((21..23).contains(&gateway.status()["area"]["messages"].as_u64().unwrap()));
 }

@@ -1,4 +1,5 @@
-//! Exits on message channels and on those of clients, from outside. The exits are in `integration_tests::exits`.
+//! End-to-end tests of exits on message channels and client channels. The exits are defined in
+//! `integration_tests::exits`.
 
 use std::time::Duration;
 
@@ -41,7 +42,7 @@ fn every_kind_of_channel_runs_security_segment_and_message_exits() {
 #[test]
 fn a_dissector_reads_channels_with_exits() {
     let exits = "SCYEXIT('watchword') SCYDATA('sesame') SENDEXIT('deflate') RCVEXIT('deflate') MSGEXIT('header-stamp')";
-    // Three security messages, and messages in at least one packet.
+    // Expect three security messages, and at least one packet that carries messages.
     each_kind_dissected(exits, "mq.tsh.type == 6 || mq.msh.seqnum", 4);
 }
 
@@ -67,7 +68,7 @@ fn who_does_not_pass_the_security_exit_neither_sends_nor_disturbs_the_channel_th
     }
     pair.send("DEV.QUEUE.1", "undisturbed");
     pair.expect("DEV.QUEUE.1", &["undisturbed"]);
-    // The end that calls may be the one to refuse, and the other one may have no exit.
+    // The calling side can also refuse the connection, even if its partner has no security exit.
     pair.run_with("SCYEXIT('allow-partners') SCYDATA('qmgr=HQ') SHORTRTY(999999)", "SCYEXIT(' ')");
     Pair::CHANNEL.wait_until(&pair.one, "STOPPED");
     wait_for_log(
@@ -144,7 +145,7 @@ fn define_and_start_check_that_an_exit_fits() {
     }
 }
 
-/// These classes give their send exits nothing but calls, and begin the security exchange themselves.
+/// IBM's Java classes pass only MQI calls to their send exits, and start the security exchange themselves.
 #[test]
 fn ibms_classes_talk_to_our_exits_with_their_own() {
     let Some(java) = java() else { return };

@@ -1,5 +1,5 @@
-//! Message channels between queue managers, each in a process of its own: every kind, cut at every step, and as an independent
-//! dissector sees them.
+//! Message channels between queue managers that run as separate processes. Covers every channel type, a
+//! disconnect at every protocol step, and decoding by an independent dissector.
 
 use std::path::Path;
 use std::process::Command;
@@ -25,7 +25,8 @@ pub(crate) fn start(name: &'static str) -> Service {
     service
 }
 
-/// Applications at one queue manager, a reply from another one beyond it, and what an operator does with the channels.
+/// Covers routing through an intermediate queue manager in both directions, and the operator's channel
+/// commands.
 #[test]
 fn messages_go_both_ways_and_over_a_queue_manager_between() {
     let (one, two, three) = (start("QM.ONE"), start("QM.TWO"), start("QM.THREE"));
@@ -49,7 +50,7 @@ fn messages_go_both_ways_and_over_a_queue_manager_between() {
     last.put_one("DEV.QUEUE.2", "QM.ONE", "and back").unwrap();
     assert_eq!(texts(&mut first, "DEV.QUEUE.2", 1), ["and back"]);
 
-    // A queue that is not there is no reason to stop.
+    // A message for an unknown queue is dead-lettered, and does not stop the channel.
     first.put_one("NOT.THERE", "QM.TWO", "lost?").unwrap();
     let letter = wait::until("a dead letter", TIME, || app(&two).drain(DEAD).pop());
     assert_eq!(dead_letter(&letter).0.reason, Reason::UNKNOWN_OBJECT_NAME);
@@ -67,7 +68,8 @@ fn messages_go_both_ways_and_over_a_queue_manager_between() {
     channel.wait_until(&one, "STOPPED");
     assert!(one.mqsc("PING CHANNEL(ONE.TWO) DATALEN(32768)").contains("AMQ8020"));
     first.put_one("DEV.QUEUE.1", "QM.TWO", "later").unwrap();
-    // The partner's end is gone: it takes no calls while it is stopped, and then the sender goes on by itself.
+    // A stopped receiver refuses connections. The sender retries, and resumes automatically once the receiver
+    // is started.
     two.mqsc("STOP CHANNEL(ONE.TWO)");
     one.mqsc("START CHANNEL(ONE.TWO)");
     channel.wait_until(&one, "RETRYING");
@@ -84,7 +86,7 @@ fn a_sender_gathers_converts_and_ends_as_its_definition_says() {
     let mut from = app(&one);
     channel.start(&one, &two);
     channel.wait_until(&one, "RUNNING");
-    // In EBCDIC, and read in what the partner's headers are in.
+    // The data is put in EBCDIC, and must arrive in the code page of the partner's headers.
     let md = Mqmd { ccsid: Ccsid(500), ..persistent() };
     from.put_md("DEV.QUEUE.1", "QM.TWO", md.clone(), &b"\x96\x95\x85"[..]).unwrap();
     wait::until("a batch that gathers", TIME, || {
@@ -97,7 +99,7 @@ fn a_sender_gathers_converts_and_ends_as_its_definition_says() {
     channel.wait_until(&one, "INACTIVE");
 }
 
-/// Messages start the channel, as long as nobody has stopped it.
+/// A message triggers the channel unless an operator has stopped it.
 #[test]
 fn p26_a_triggered_channel_starts_with_the_next_message_after_whatever_ended_it() {
     let (one, mut two) = (start("QM.ONE"), start("QM.TWO"));
@@ -111,7 +113,7 @@ fn p26_a_triggered_channel_starts_with_the_next_message_after_whatever_ended_it(
     channel.wait_until(&one, "INACTIVE");
     send("after a pause");
     assert_eq!(texts(&mut app(&two), "DEV.QUEUE.1", 1), ["after a pause"]);
-    // The partner goes, and comes back: nobody has to do anything.
+    // The channel recovers from a restart of the partner without operator action.
     two.kill();
     send("while it was away");
     two.restart();
@@ -124,14 +126,14 @@ fn p26_a_triggered_channel_starts_with_the_next_message_after_whatever_ended_it(
     assert_eq!(texts(&mut app(&two), "DEV.QUEUE.1", 1), ["while it was stopped"]);
 }
 
-/// What an operator does about a batch in doubt when the partner can be asked, and when it is gone.
+/// Covers `channels resolve` both when the partner can be queried and when it is down.
 #[test]
 fn a_batch_in_doubt_is_explained_before_somebody_decides() {
     let (one, mut two) = (start("QM.ONE"), start("QM.TWO"));
     let cuts = Cuts::start(two.mq()).unwrap();
     let channel = Channel { name: "ONE.TWO", kind: Kind::SenderReceiver };
     channel.define((&one, one.mq()), (&two, cuts.address()), "");
-    // Without an initiator the channel does not call again by itself.
+    // Stop the channel initiator so that the channel does not reconnect automatically.
     one.mqsc("STOP CHINIT");
     let mut from = app(&one);
     from.put_one("DEV.QUEUE.1", "QM.TWO", "in doubt").unwrap();
@@ -155,14 +157,14 @@ fn a_batch_in_doubt_is_explained_before_somebody_decides() {
     assert_eq!(one.depth("QM.TWO") + two.depth("DEV.QUEUE.1"), 0, "once");
 }
 
-/// Each kind of channel, as Wireshark's dissector of MQ sees it.
+/// Checks each channel type with Wireshark's MQ dissector.
 #[test]
 fn every_kind_of_channel_is_right_in_the_eyes_of_a_dissector() {
     each_kind_dissected("", "mq", 6);
 }
 
-/// Messages go through each kind of channel with these attributes at both ends. The capture has no malformed packet, and so many
-/// that fit the filter.
+/// Sends messages over each channel type, with `attributes` set at both ends. Asserts that the capture has no
+/// malformed packet, and that at least `packets_min` packets match `filter`.
 pub(crate) fn each_kind_dissected(attributes: &str, filter: &str, packets_min: usize) {
     let Some(tshark) = tools::program("tshark") else { return };
     let (one, two) = (start("QM.ONE"), start("QM.TWO"));
@@ -174,7 +176,7 @@ pub(crate) fn each_kind_dissected(attributes: &str, filter: &str, packets_min: u
         channel.define((&one, to_one.0.address()), (&two, to_two.0.address()), "");
         channel.alter((&one, attributes), (&two, attributes));
         channel.start(&one, &two);
-        // Short, and longer than a segment.
+        // Send one short message, and one that is longer than a segment.
         let long = "x".repeat(100_000);
         from.put_one("DEV.QUEUE.1", "QM.TWO", "short").unwrap();
         from.put_one("DEV.QUEUE.1", "QM.TWO", long.clone()).unwrap();
@@ -189,7 +191,8 @@ pub(crate) fn each_kind_dissected(attributes: &str, filter: &str, packets_min: u
     }
 }
 
-/// Segments of MQ that the dissector knows in a capture; none may be malformed.
+/// Returns the number of packets in `capture` that match `filter`. Panics if the MQ dissector finds a
+/// malformed packet.
 fn dissected(tshark: &Path, capture: &Path, port: u16, filter: &str) -> usize {
     let lines = |filter: &str| {
         let mut command = Command::new(tshark);
@@ -202,8 +205,9 @@ fn dissected(tshark: &Path, capture: &Path, port: u16, filter: &str) -> usize {
     lines(filter).lines().count()
 }
 
-/// A cut before each segment that the calling end sends, and with the answer to it lost: nothing is lost or doubled, the order is
-/// kept, and nobody has to resolve anything.
+/// Drops the connection before each segment that the calling side sends, and again after it so that the
+/// response is lost. No message may be lost, duplicated or reordered, and no batch may need manual
+/// resolution.
 #[test]
 fn a_link_that_is_cut_at_any_step_loses_and_doubles_nothing() {
     let (one, two) = (start("QM.ONE"), start("QM.TWO"));
@@ -213,7 +217,7 @@ fn a_link_that_is_cut_at_any_step_loses_and_doubles_nothing() {
         let [to_one, to_two] = [&one, &two].map(|service| Cuts::start(service.mq()).unwrap());
         channel.define((&one, to_one.address()), (&two, to_two.address()), "BATCHSZ(2)");
         let link = if kind == Kind::ServerRequester { &to_one } else { &to_two };
-        // Initial data twice, messages of two batches and their confirmations.
+        // The segments are the initial data (twice), the messages of two batches, and their confirmations.
         for fault in (1..=tools::count(9, 7)).flat_map(|n| [Fault::CutBefore(n), Fault::CutAfter(n)]) {
             link.arm(fault, None);
             let sent: Vec<String> = (0..3).map(|step| format!("{}", number + step)).collect();
@@ -224,7 +228,7 @@ fn a_link_that_is_cut_at_any_step_loses_and_doubles_nothing() {
             let handle = to.open("DEV.QUEUE.1", "", OpenOptions::INPUT_SHARED).unwrap();
             let mut got = Vec::new();
             wait::until(&format!("{name}, {fault:?}: {sent:?}"), TIME, || {
-                // A sender calls again by itself, a requester does not.
+                // A sender reconnects automatically, but a requester must be started again.
                 channel.start(&one, &two);
                 let options = mq_wire::GetOptions::NO_SYNCPOINT;
                 while let Some(message) = to.get(handle, options, Duration::from_millis(50)).unwrap() {
@@ -240,7 +244,7 @@ fn a_link_that_is_cut_at_any_step_loses_and_doubles_nothing() {
         channel.wait_until(&one, "INACTIVE");
     }
     assert_eq!(to.drain("DEV.QUEUE.1").len(), 0, "nothing comes twice");
-    // The later ones are behind all that some rounds need.
+    // Not every fault fires, because some rounds finish before they reach the later segment numbers.
     assert!(cut >= 16, "{cut} cuts");
 }
 

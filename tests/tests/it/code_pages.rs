@@ -1,4 +1,4 @@
-//! Text outside ASCII, and headers in another code page than their descriptor announces.
+//! Non-ASCII text, and headers whose code page differs from the one declared in their descriptor.
 
 use bytes::{Bytes, BytesMut};
 use integration_tests::linked::{self, Pair};
@@ -15,7 +15,8 @@ use crate::ibm_mq::{device, receive};
 
 const EBCDIC: Coding = Coding { order: ByteOrder::Big, ccsid: Ccsid(500) };
 
-/// Returns a message for the transmission queue GATE1 whose header is written in `coding` and announced as `ccsid`.
+/// Returns a message for the transmission queue GATE1 whose header is encoded in `coding`, but whose
+/// descriptor declares `ccsid`.
 pub(crate) fn transmission(queue: &str, msg_desc: Mqmd, coding: Coding, ccsid: i32) -> (Mqmd, Bytes) {
     let (remote_q_name, remote_q_mgr_name) = (queue.parse().unwrap(), "GATE1".parse().unwrap());
     let mut data = BytesMut::new();

@@ -1,4 +1,5 @@
-//! Every command finds the same data directory, `check` judges as `run` does, and errors state the rule at hand.
+//! Configuration handling: every command finds the same data directory, `check` agrees with `run`, and errors
+//! state the rule that was violated.
 
 use std::fs;
 use std::path::Path;
@@ -16,7 +17,7 @@ fn program(folder: &Path, line: &str) -> Command {
     command
 }
 
-/// Runs a command line, checks whether it succeeds, and returns all that it prints.
+/// Runs a command line, asserts that its exit status matches `succeeds`, and returns its stdout and stderr.
 #[track_caller]
 fn said(folder: &Path, line: &str, succeeds: bool) -> String {
     let output = program(folder, line).output().unwrap();
@@ -40,7 +41,8 @@ fn every_command_finds_the_data_directory_of_the_configuration() {
     assert!(
         said(here, "store backup other --data nowhere", false).contains("cannot find a store in nowhere")
     );
-    // An error elsewhere in the file is no obstacle, but one that may hide the directory is.
+    // An error elsewhere in the file is ignored, but one that could hide the directory setting fails the
+    // command.
     fs::write(&file, "[store]\ndirectory = 'data'\n[log]\nlevl = 1\n").unwrap();
     said(here, "status", true);
     fs::write(&file, "[store]\ndirectry = 'data'\n").unwrap();
@@ -67,7 +69,7 @@ fn check_gives_the_verdict_of_run_and_both_report_exposed_developer_objects() {
     assert!(String::from_utf8(program(here, "status").output().unwrap().stdout).unwrap().contains(WARNING));
     service.terminate();
     service.wait(STOP);
-    // The objects are in the store now, whatever the option says.
+    // The developer objects are already in the store, so `--no-dev-objects` does not remove the warning.
     assert!(said(here, "check --no-dev-objects", true).contains(WARNING));
     fs::write(here.join("delete.mqsc"), format!("{WARNING}\nDELETE CHANNEL(DEV.ADMIN.SVRCONN)")).unwrap();
     said(here, "runmqsc -f delete.mqsc", true);

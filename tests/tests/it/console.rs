@@ -1,4 +1,4 @@
-//! The web console, in a browser and by plain HTTP.
+//! The web console, tested in a browser and over plain HTTP.
 
 use std::path::Path;
 use std::process::Command;
@@ -24,7 +24,7 @@ fn operator(service: &Service, name: &str, role: &str) -> String {
     tool(service, &["operators", "add", name, "--role", role]).trim().to_owned()
 }
 
-/// The acts of the console in an audit file, as `operator act outcome`.
+/// Returns the console actions recorded in an audit file, each formatted as `operator act outcome`.
 fn audited(service: &Service, file: &str) -> Vec<String> {
     let text = std::fs::read_to_string(service.data().join(file)).unwrap();
     let lines = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());

@@ -1,4 +1,4 @@
-//! Counters and totals when a unit of work is backed out or a connection breaks.
+//! Checks counters and totals after a unit of work is backed out or a connection breaks.
 
 use std::process::Command;
 use std::time::Duration;
@@ -15,7 +15,8 @@ use crate::{DEVICE_SIM, GATEWAY};
 
 const TIME: Duration = Duration::from_secs(30);
 
-/// A queue manager, a relay that injects faults, and a gateway whose devices have room for one message.
+/// Starts a queue manager, a relay that injects faults, and a gateway that stores at most one message per
+/// device.
 fn behind_cuts() -> (Service, Cuts, Service) {
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
@@ -23,12 +24,14 @@ fn behind_cuts() -> (Service, Cuts, Service) {
     let mut gateway = remote::gateway_at(GATEWAY, cuts.address(), "", "[devices]\nmessages_max = 1\n");
     gateway.restart();
     gateway.wait_until_source("remote", "RUNNING");
-    // The outbox commits a sync message when it first connects, which must not meet a fault.
+    // The outbox commits a sync message when it first connects. Wait for that, so that this commit does not
+    // trigger the fault.
     gateway.wait_until_source("outbox", "RUNNING");
     (hq, cuts, gateway)
 }
 
-/// A remote source takes three messages for one device, and the commit of that batch meets the fault.
+/// Injects `fault` into the commit of a remote source's batch of three messages for one device, and checks
+/// the counters.
 fn check_remote_batch(fault: Fault) {
     let (hq, cuts, gateway) = behind_cuts();
     cuts.arm(fault, None);

@@ -1,5 +1,5 @@
-//! A stored message whose bytes were changed on the disk: it is never handed out, everybody who asks is told, and status
-//! names it.
+//! A message that was corrupted on disk is never delivered. A GET of it fails with `OBJECT_DAMAGED`, and
+//! `status` reports it.
 
 use std::fs;
 use std::time::Duration;
@@ -32,11 +32,13 @@ fn a_changed_message_is_told_and_named_and_never_handed_out() {
     let status = service.status();
     let problems = status["problems"].as_array().unwrap();
     assert!(problems.iter().any(|problem| problem.to_string().contains("damaged")), "{status:#}");
-    // That get had taken it, outside of a unit of work: what is behind it can be had.
+    // The failed GET was outside a unit of work, so it removed the damaged message and the next one is
+    // available.
     assert_eq!(&app.get_one(handle, Duration::ZERO).data[..], b"the third message");
 }
 
-/// Changes a byte of each place where the journal has these; how many there were.
+/// Corrupts the first byte of each occurrence of `bytes` in the journal, and returns the number of
+/// occurrences.
 pub(super) fn change(service: &Service, bytes: &[u8]) -> usize {
     let mut changed = 0;
     for entry in fs::read_dir(service.data().join("journal")).unwrap() {

@@ -1,5 +1,5 @@
-//! `runmqdlq` and `re-drive` on a real dead-letter queue: letters come back as they were, in their order, and what cannot be put
-//! stays or goes where the next rule says.
+//! `runmqdlq` and `re-drive` on a real dead-letter queue. Retried messages arrive unchanged and in order. A
+//! message that cannot be put stays on the queue or is handled by the next rule.
 
 use std::process::Output;
 use std::time::Duration;
@@ -23,14 +23,14 @@ pub(crate) fn tool(service: &Service, args: &[&str]) -> Output {
     command.env_remove("MQE_DATA").output().unwrap()
 }
 
-/// Exit status and what it printed.
+/// Returns the exit code, and stdout followed by stderr.
 #[track_caller]
 fn ended(output: &Output) -> (i32, String) {
     let text = String::from_utf8(output.stdout.clone()).unwrap();
     (output.status.code().unwrap(), text + &String::from_utf8_lossy(&output.stderr))
 }
 
-/// Puts a dead letter, as if it could not be delivered there.
+/// Puts a dead letter, as if a put to `queue` had failed with `reason`.
 fn die(app: &mut Mq, reason: Reason, queue: &str, md: Mqmd, text: &str) -> Mqmd {
     let (md, data) =
         as_dead_letter(reason, queue, Mqmd { format: FormatName::STRING, ..md }, text.as_bytes());
@@ -50,7 +50,7 @@ fn p29_letters_are_retried_forwarded_and_discarded_as_a_table_says() {
         "DEFINE QLOCAL(SHOP.IN)\nDEFINE QLOCAL(SHOP.FULL) MAXDEPTH(1)\nDEFINE QLOCAL(REALLY.DEAD)\n",
     );
     app.put_one("SHOP.FULL", "", "it is full").unwrap();
-    // More than one unit of work, and some that undo it.
+    // Enough messages for several units of work, including some that force a backout.
     let orders: Vec<String> = (0..120).map(|number| format!("order {number}")).collect();
     for (number, text) in orders.iter().enumerate() {
         die(&mut app, Reason::Q_FULL, "SHOP.IN", persistent(), text);

@@ -1,4 +1,5 @@
-//! What no device can take goes to the dead-letter queue with its original names, and holds nobody up.
+//! An undeliverable message is dead-lettered with its original destination names, and does not block other
+//! messages.
 
 use std::time::Duration;
 
@@ -18,14 +19,14 @@ const TIME: Duration = Duration::from_secs(30);
 fn acceptance_05_bad_addresses_are_dead_lettered_and_good_messages_behind_them_arrive() {
     let service = Service::start(GATEWAY);
     let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
-    // Queue name at the gateway and the reason: what MQOPEN would say to such a name.
+    // Invalid queue names at the gateway, each with the reason code that MQOPEN would return for it.
     let bad = [
         ("ORDERS", Reason::UNKNOWN_OBJECT_NAME),
         ("%DEV00001", Reason::UNKNOWN_OBJECT_NAME),
         ("ORDERS%", Reason::UNKNOWN_OBJECT_Q_MGR),
         ("%", Reason::UNKNOWN_OBJECT_NAME),
     ];
-    // One whose sender wants it discarded is no dead letter.
+    // A message with `DISCARD_MSG` is discarded instead of dead-lettered.
     let discard = Mqmd { report: ReportOptions::DISCARD_MSG, ..persistent() };
     app.put_md("ORDERS", "GATE1", discard, "discarded").unwrap();
     for (index, (queue, _)) in bad.iter().enumerate() {
@@ -85,7 +86,7 @@ fn a_full_device_is_2053_and_others_go_on() {
     };
     assert_eq!(pull("DEV00001", 3), ["message 0", "message 1", "message 2"]);
     assert_eq!(pull("DEV00002", 1), ["for another"]);
-    // With room again, it takes messages again.
+    // The device accepts messages again once it has free capacity.
     app.put_one("ORDERS%DEV00001", "GATE1", "later").unwrap();
     assert_eq!(pull("DEV00001", 1), ["later"]);
 }
@@ -108,7 +109,8 @@ fn without_a_dead_letter_queue_what_a_full_device_refuses_is_parked_and_others_g
     let status = service.status();
     let source = &status["sources"][0];
     assert_eq!((&source["state"], &source["parked"]), (&"RUNNING".into(), &2.into()), "{status:#}");
-    // For nobody who may become known: under the gateway's own name, until an operator or their time ends them.
+    // These messages are not waiting for a device to be enrolled, so they are parked under the gateway's own
+    // name until an operator acts on them or they expire.
     let parked = tool(&service, &["park", "list"]);
     assert!(parked.contains("\nGATE1 ") && !parked.contains("\nDEV00001"), "{parked}");
     let pull = |name: &str, count| {
@@ -117,7 +119,7 @@ fn without_a_dead_letter_queue_what_a_full_device_refuses_is_parked_and_others_g
     };
     assert_eq!(pull("DEV00001", 3), ["message 0", "message 1", "message 2"]);
     assert_eq!(pull("DEV00002", 1), ["for another"]);
-    // There is room now: what was for nobody goes the whole way again.
+    // The device has capacity now. Releasing the messages routes them again from the start.
     let done = tool(&service, &["park", "release", "--device", "GATE1"]);
     assert!(done.starts_with("2 messages"), "{done}");
     let mut again = pull("DEV00001", 2);

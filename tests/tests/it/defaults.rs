@@ -1,4 +1,4 @@
-//! What is there at the first start, asked for over a client connection.
+//! The objects and permissions that exist after the first start, checked over a client connection.
 
 use integration_tests::mq::{Mq, reason};
 use integration_tests::service::Service;
@@ -7,11 +7,11 @@ use mq_wire::{Mqod, ObjectType, OpenOptions, Reason, Selector};
 
 use crate::GATEWAY;
 
-/// MQUS_NORMAL and MQUS_TRANSMISSION.
+/// The queue usages MQUS_NORMAL and MQUS_TRANSMISSION.
 const NORMAL: i32 = 0;
 const TRANSMISSION: i32 = 1;
 
-/// Queue, usage, MAXDEPTH and MAXMSGL.
+/// The expected name, usage, MAXDEPTH and MAXMSGL of each queue.
 const QUEUES: &[(&str, i32, i32, i32)] = &[
     ("DEV.QUEUE.1", NORMAL, 5000, 4_194_304),
     ("DEV.QUEUE.2", NORMAL, 5000, 4_194_304),
@@ -22,7 +22,7 @@ const QUEUES: &[(&str, i32, i32, i32)] = &[
     ("SYSTEM.DEAD.LETTER.QUEUE", NORMAL, 999_999_999, 104_857_600),
 ];
 
-/// Queues that only have to be there.
+/// Queues that must exist, and whose attributes are not checked.
 const PRESENT: &[&str] = &[
     "SYSTEM.ADMIN.COMMAND.QUEUE",
     "SYSTEM.ADMIN.CHANNEL.EVENT",

@@ -1,4 +1,5 @@
-//! The listener for devices against bad links and bad neighbours, and the device in Python against the real service.
+//! The device listener with unreliable links and misbehaving devices, and the Python example device against
+//! the real service.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -32,7 +33,8 @@ fn connect(service: &Service, name: &str) -> Frames {
     Frames::connect(service.devices(), name, Incarnation(0), SessionId(0))
 }
 
-/// A way to the target on which each direction of each connection ends after so many bytes.
+/// Starts a proxy to `target` that closes each direction of a connection after `bytes` bytes. Returns the
+/// proxy's address.
 fn short_lived(target: SocketAddr, bytes: u64) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -76,7 +78,7 @@ fn ten_thousand_silent_sockets_lock_no_device_out() {
     }
     silent[0].set_read_timeout(Some(TIME)).unwrap();
     assert_eq!((&silent[0]).read(&mut [0]).unwrap(), 0, "the oldest has given way");
-    // Devices themselves do count.
+    // Logged-in devices do count towards the connection limit.
     let mut third = Frames::open(service.devices());
     third.send(&Frame::Hello(Hello::new("DEV3".parse().unwrap())));
     assert!(matches!(third.receive(), Frame::Error { code: ErrorCode::LATER, retry_after_ms: 1.., .. }));
@@ -106,7 +108,7 @@ fn a_device_that_floods_and_never_reads_holds_up_nobody() {
         Frame::Get { messages: u32::MAX, bytes: u32::MAX, wait_ms: 0 }.to_bytes(RequestId(1)).repeat(10_000);
     assert!((0..300).any(|_| flood.write_all(&requests).is_err()), "the gateway takes in all of it");
     let mut good = connect(&service, "DEV2");
-    // More than the burst, so that it also waits for its turn.
+    // The message exceeds the burst size, so it also has to wait for the rate limiter.
     let text = "x".repeat(130_000);
     app.put_one("ORDERS%DEV2", "GATE1", text.clone()).unwrap();
     assert!(good.get(1)[0].1 == text);

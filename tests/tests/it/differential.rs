@@ -1,5 +1,5 @@
-//! IBM's Java client and `mq-client` make the same calls through a recording relay. What they send is compared byte for
-//! byte, field by field, in an ASCII, a UTF-8 and an EBCDIC code page.
+//! Makes the same calls with IBM's Java client and with `mq-client` through a recording relay, and compares
+//! the bytes that they send field by field. Covers an ASCII, a UTF-8 and an EBCDIC code page.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +22,7 @@ const CHANNEL: &str = "DEV.ADMIN.SVRCONN";
 const USER: &str = "mqegate";
 const PASSWORD: &str = "pässwörd!";
 
-/// The fields that may differ, by parts of their names, and why.
+/// The fields that may differ, matched by substrings of their names, each with the reason.
 const JUSTIFIED: &[(&[&str], &str)] = &[
     (
         &[
@@ -61,11 +61,12 @@ const JUSTIFIED: &[(&[&str], &str)] = &[
     (&["API.handle"], "Java has opened other objects before"),
 ];
 
-/// Fields that the queue manager does not read. Java clears them; we send what the caller gave.
+/// Fields that the queue manager does not read. Java clears them, whereas `mq-client` sends the caller's
+/// values.
 const OUTPUT_ONLY: &[&str] =
     &["MQGET MQMD.", "MQGMO.group_status", "MQGMO.segment", "MQGMO.reserved", ".resolved_", "MQPMO.timeout"];
 
-/// The fields of one segment by name.
+/// The fields of one segment, keyed by name.
 type Fields = BTreeMap<String, Vec<u8>>;
 
 #[test]
@@ -87,7 +88,8 @@ fn mq_client_sends_what_the_java_client_sends() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let ours = segments(&relay.record(|| runtime.block_on(calls(port)).unwrap()));
         assert_eq!(ours.len(), 15);
-        // Java makes calls of its own in between, which lack the marks of ours.
+        // The Java client inserts calls of its own. Skip them by matching on the segment type and the object
+        // name.
         let mut theirs = theirs.iter();
         let mut in_calls = false;
         for (at, (kind, ours)) in ours.iter().enumerate() {
@@ -117,7 +119,7 @@ fn mq_client_sends_what_the_java_client_sends() {
     assert!(stale.is_empty(), "no longer different: {stale:?}");
 }
 
-/// The calls of `Differential.java`.
+/// Makes the same calls as `Differential.java`.
 async fn calls(port: u16) -> Result<(), mq_client::ClientError> {
     let mut connection = Connection::connect(&ConnectOptions {
         qmgr_name: "QM1".parse().unwrap(),
@@ -175,7 +177,8 @@ fn segments(mut bytes: &[u8]) -> Vec<(SegmentType, Fields)> {
     all
 }
 
-/// Names every byte of a segment. Bytes outside the known structures are named as words, by their position.
+/// Splits a whole segment into named fields. Bytes outside the known structures become four-byte fields named
+/// by position (`word N`).
 fn fields(header: &SegmentHeader, segment: &[u8]) -> Fields {
     const TSH: &[(&str, usize)] = &[
         ("TSH.StrucId", 4),
@@ -224,7 +227,7 @@ fn fields(header: &SegmentHeader, segment: &[u8]) -> Fields {
         let mut reader = Reader::new(rest, header.coding());
         next = match VERSIONED.iter().find(|(_, id, _)| reader.struc_id("", *id).is_ok()) {
             Some((title, _, all)) => {
-                // Structures without a version have all of their fields at 0.
+                // In a structure without a version, every field is listed with version 0.
                 let version = reader.field::<i32>("", "").unwrap().max(0);
                 let present = all.iter().filter(|field| field.version <= version);
                 present.map(|field| (format!("{title}.{}", field.name), field.length)).collect()

@@ -1,4 +1,5 @@
-//! Dry runs predict what the real command does, and commands that no name limits ask first.
+//! Dry runs predict the result of the real command, and commands without a name argument ask for
+//! confirmation.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -13,7 +14,8 @@ use pretty_assertions::assert_eq;
 use crate::mqtt::{send, start};
 use crate::{GATEWAY, command, tool};
 
-/// Starts a service with the devices A, B and C, and with messages parked for X and Y. One of A's messages is in doubt.
+/// Starts a service with the devices A, B and C, and with messages parked for X and Y. One of A's messages is
+/// in doubt.
 fn fleet() -> Service {
     let service = start("[devices]\nonboarding = 'listed'\nlisted = ['A', 'B', 'C']");
     for (name, count) in [("A", 3), ("B", 2), ("X", 2), ("Y", 1)] {
@@ -79,7 +81,7 @@ fn a_dry_run_has_the_status_and_counts_of_the_real_command() {
         for (code, output) in [predicted, run(&service, line)] {
             assert!(code == Some(status) && output.contains(text), "{line}: {code:?} {output}");
         }
-        // A removal continues in the background.
+        // The removal completes in the background, so wait for it.
         if line.ends_with("return") {
             crate::mqtt::dead_letters(&service, 2);
             integration_tests::wait::until("the removal", std::time::Duration::from_secs(60), || {

@@ -1,4 +1,5 @@
-//! Somebody with few rights tries to get more: by having the queue manager put for them, and by what it prints.
+//! Privilege escalation attempts by a restricted user, through puts that the queue manager makes on the
+//! user's behalf and through command output.
 
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
@@ -13,7 +14,8 @@ use crate::{GATEWAY, command, mqsc, tool};
 const COMMANDS: &str = "SYSTEM.ADMIN.COMMAND.QUEUE";
 const TIME: Duration = Duration::from_secs(30);
 
-/// Eve may use her queue, send to devices and give commands. PAYMENTS is not for her.
+/// Starts a service and connects as Eve, who may use her own queue, send to devices and issue commands, but
+/// may not put to PAYMENTS.
 fn with_eve() -> (Service, Mq) {
     let service = Service::start(GATEWAY);
     mqsc(

@@ -1,4 +1,4 @@
-//! Clients follow a gateway from node to node.
+//! Client failover between the nodes of a highly available gateway.
 
 mod cluster;
 mod examples;
@@ -19,14 +19,14 @@ use crate::{DEVICE_SIM, GATEWAY};
 
 const TIME: Duration = Duration::from_secs(180);
 
-/// Starts two nodes, and lists the standby first.
+/// Starts two nodes, and returns them with the standby first.
 fn standby_and_active(cluster: &Cluster, config: &str) -> Nodes {
     let mut nodes = Nodes::start(GATEWAY, cluster, 2, config);
     nodes.0.reverse();
     nodes
 }
 
-/// Runs a command of the gateway, whose words are separated by spaces.
+/// Runs a gateway command with `input` on stdin. The arguments in `line` are separated by spaces.
 fn run(line: &str, input: &str) -> Finished {
     let (mut command, folder) = (Command::new(GATEWAY), process::folder());
     std::fs::write(folder.path().join("input"), input).unwrap();
@@ -47,7 +47,7 @@ fn tools_and_devices_pass_over_a_standby() {
     assert!(shown.stdout.contains("CURDEPTH(1)"), "{shown:?}");
     assert_eq!(texts(&mut app(&nodes[1]), "DEV.QUEUE.1", 1), ["up"]);
 
-    // The active node's complaint counts for more than the standby's refusal.
+    // The active node's error takes precedence over the standby's refusal.
     let unknown = run(&format!("amqsput --connect NONE/TCP/{} Q", nodes.conname()), "");
     assert!(unknown.stderr.contains("2540"), "{unknown:?}");
     let alone = run(&format!("amqsput --connect {} Q", nodes[0].server("DEV.APP.SVRCONN")), "");
@@ -74,7 +74,7 @@ fn admin_commands_find_the_active_node() {
     assert!(refused.stderr.contains("no active node") && refused.stderr.contains("a standby"), "{refused:?}");
 }
 
-/// Here the nodes are the queue manager of another gateway's source.
+/// The nodes act as the remote queue manager of another gateway's source.
 #[test]
 fn source_outbox_and_tools_follow_their_queue_manager() {
     let Some(cluster) = Cluster::start(0) else { return };
@@ -96,7 +96,7 @@ fn source_outbox_and_tools_follow_their_queue_manager() {
     exchange(&mut hq, "past the standby");
     hq[1].destroy();
     exchange(&mut hq, "after a kill");
-    // The time limits for an answer and for a connection add up to a minute and a half.
+    // Full runs only, because the response and connection timeouts add up to 90 seconds.
     if tools::full() {
         hq[1].start();
         hq[1].wait_until(Role::Standby);
@@ -105,7 +105,8 @@ fn source_outbox_and_tools_follow_their_queue_manager() {
     }
 }
 
-/// The node stays frozen, so the applications and the devices of each protocol must leave it by themselves.
+/// The node stays frozen, so the applications and the devices of every protocol must detect this and fail
+/// over.
 #[test]
 fn a_fleet_leaves_a_frozen_node() {
     let Some(cluster) = Cluster::start(0) else { return };
@@ -144,7 +145,7 @@ fn jms_reconnects(accepts_any: bool, fault: fn(&mut Node)) {
     let (Some(java), Some(cluster)) = (crate::jms::client(Api::Javax), Cluster::start(0)) else { return };
     let mut nodes = standby_and_active(&cluster, "");
     nodes[1].mqsc("ALTER CHANNEL(DEV.APP.SVRCONN) CHLTYPE(SVRCONN) HBINT(5)");
-    // One list begins with the standby, the other with the node that fails.
+    // The list starts with the standby in one variant, and with the node that fails in the other.
     let mut list: Vec<_> = nodes.conname().split(',').map(str::to_owned).collect();
     list.rotate_left(usize::from(accepts_any));
     let options = [

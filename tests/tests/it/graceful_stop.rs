@@ -1,4 +1,5 @@
-//! SIGTERM: what is committed stays, what is not does not, and the process stops in order.
+//! Graceful shutdown on SIGTERM: committed work is kept, uncommitted work is backed out, and the process
+//! exits cleanly.
 
 use std::sync::mpsc::channel;
 use std::thread;
@@ -19,7 +20,7 @@ fn a_stop_keeps_what_was_committed_and_nothing_else() {
     let mut service = Service::prepare(GATEWAY).with_config("[limits]\ngrace_seconds = 1");
     service.restart();
     let options = service.connect_options("DEV.APP.SVRCONN");
-    // A get that waits for a minute.
+    // Start a GET that blocks for up to a minute.
     let (waits, done) = channel();
     let waiter = {
         let options = options.clone();
@@ -37,7 +38,7 @@ fn a_stop_keeps_what_was_committed_and_nothing_else() {
             status["queues"].as_array().unwrap().iter().find(|queue| queue["name"] == "DEV.QUEUE.2").cloned();
         queue.filter(|queue| queue["open_input"] == 1)
     });
-    // A unit of work that stays open: one message put, one got.
+    // Leave a unit of work open, with one PUT and one GET.
     let mut app = Mq::connect(&options).unwrap();
     let handle = app.open("DEV.QUEUE.1", "", OpenOptions::OUTPUT | OpenOptions::INPUT_SHARED).unwrap();
     for text in ["first", "second"] {
@@ -52,7 +53,8 @@ fn a_stop_keeps_what_was_committed_and_nothing_else() {
     assert_eq!(ended.status.code(), Some(0), "{}", ended.stderr);
     assert!(ended.stderr.contains("grace period expired"), "{}", ended.stderr);
     assert!(ended.stderr.contains("stopped"), "{}", ended.stderr);
-    // 2161 where it was told, 2009 where it was cut.
+    // The waiting GET fails with a quiescing reason (such as 2161) if it was notified, or with 2009 if it was
+    // disconnected first.
     let outcome = waiter.join().unwrap();
     let reason = outcome.as_ref().map_err(ClientError::reason);
     assert!(
@@ -73,7 +75,7 @@ fn a_stop_keeps_what_was_committed_and_nothing_else() {
 
 #[test]
 fn an_idle_service_stops_at_once() {
-    // Waiting for this grace period would exceed the deadline of `stop`.
+    // The grace period is longer than the timeout of `stop`, so the test fails if the service waits for it.
     let mut service = Service::prepare(GATEWAY).with_config("[limits]\ngrace_seconds = 3600");
     service.restart();
     let ended = service.stop();

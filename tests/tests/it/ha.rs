@@ -1,4 +1,5 @@
-//! Active and standby nodes on a real PostgreSQL: their commands, and the failures of nodes and of the database.
+//! Active and standby nodes on a real PostgreSQL cluster: operator commands, node failures and database
+//! failures.
 
 mod commands;
 mod database;
@@ -19,7 +20,7 @@ use crate::{GATEWAY, tool};
 
 const QUEUE: &str = "DEV.QUEUE.1";
 const PATIENCE: Duration = Duration::from_secs(60);
-/// For tests in which the active node must not step down.
+/// The configuration for tests in which the active node must not step down.
 const LONG_LEASE: &str = "[ha]\nlease_ms = 40000\n";
 const SMALL_SEGMENTS: &str = "[store]\nsegment_bytes = 1048576\n";
 
@@ -36,7 +37,7 @@ fn put(node: &Service, text: &str) {
     app(node).put_one(QUEUE, "", text.to_owned()).unwrap();
 }
 
-/// Puts in the background. The thread returns whether the put was acknowledged.
+/// Puts a message from a background thread, which returns whether the put was acknowledged.
 fn begin_put(node: &Service, text: &str) -> JoinHandle<bool> {
     let (mut app, text) = (app(node), text.to_owned());
     std::thread::spawn(move || app.put_one(QUEUE, "", text).is_ok())
@@ -55,7 +56,7 @@ fn report(node: &Service) -> Value {
     serde_json::from_str(&node.get("/ha").1).unwrap()
 }
 
-/// Waits until the node is a standby that names this problem.
+/// Waits until the node is a standby that reports `problem`.
 #[track_caller]
 fn wait_until_waiting(node: &Service, problem: &str) {
     wait::until(&format!("a standby that says {problem:?}"), PATIENCE, || {
@@ -65,7 +66,7 @@ fn wait_until_waiting(node: &Service, problem: &str) {
     assert_eq!(node.get("/readyz").0, 503);
 }
 
-/// Waits until a standby has seen everything that the database has now, and the step after it.
+/// Waits until a standby has applied every step that is in the database now, and one more.
 fn wait_until_caught_up(cluster: &Cluster, standby: &Service) {
     let seq: u64 = cluster.sql(cluster.primary(), "SELECT seq FROM mqe_gate1.head").parse().unwrap();
     wait::until("the standby has caught up", PATIENCE, || {
@@ -86,11 +87,12 @@ fn assert_clean(node: &mut Node) {
     assert_eq!(report["damaged"], false, "{report:#}");
 }
 
-/// Stops a statement inside its transaction, with a trigger, until the test decides its outcome.
+/// A database trigger that blocks a statement inside its transaction until the test commits or aborts it.
 struct Hold<'a>(&'a Cluster);
 
 impl<'a> Hold<'a> {
-    /// Holds the first statement that causes `event` on a row for which `condition` is true.
+    /// Installs a trigger that blocks the first statement to cause `event` on a row for which `condition` is
+    /// true.
     fn at(cluster: &'a Cluster, event: &str, condition: &str) -> Self {
         cluster.sql(
             0,
@@ -113,7 +115,7 @@ impl<'a> Hold<'a> {
         self.0.sql(0, "SELECT is_called FROM mqe_gate1.hits") == "t"
     }
 
-    /// Lets the statement commit, or rolls it back.
+    /// Unblocks the statement and lets it commit if `commits` is true. Otherwise rolls it back.
     fn finish(self, commits: bool) {
         let end = "SELECT pg_terminate_backend(pid, 30000) FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND usename = 'gate'";
         if !commits {
@@ -126,7 +128,7 @@ impl<'a> Hold<'a> {
 /// Removes the trigger of a finished [`Hold`].
 fn remove_hold(cluster: &Cluster) {
     let drop = "SET search_path = mqe_gate1; DROP FUNCTION hold CASCADE; DROP TABLE held; DROP SEQUENCE hits, counter";
-    // It can lose a deadlock with a node's statement.
+    // Retry, because dropping the trigger can deadlock with a node's statement.
     wait::until("the trigger is removed", PATIENCE, || {
         cluster.try_sql(0, &format!("BEGIN; {drop}; COMMIT")).ok()
     });

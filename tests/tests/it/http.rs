@@ -1,4 +1,4 @@
-//! HTTP devices: receiving, settling and putting, across kills, and what is refused.
+//! HTTP devices: receiving, settling and putting messages, recovery after a crash, and error responses.
 
 mod with_mqtt;
 
@@ -30,7 +30,8 @@ impl Response {
     }
 }
 
-/// Sends a request such as `GET messages/next`. A path without a leading slash is under device DEV-1.
+/// Sends a request such as `GET messages/next` without reading the response. A path without a leading slash
+/// is relative to device DEV-1.
 fn begin(service: &Service, request: &str, headers: &[&str], body: &str) -> TcpStream {
     let (method, path) = request.split_once(' ').unwrap();
     let base = if path.starts_with('/') { "" } else { "/v1/devices/DEV-1/" };
@@ -85,7 +86,7 @@ fn a_message_comes_again_until_it_is_confirmed() {
     kill(&mut service);
     assert_eq!(next(&service).header("mq-uid"), first.header("mq-uid"));
 
-    // Another device cannot confirm it.
+    // Another device cannot confirm the message.
     ask(&service, &format!("DELETE /v1/devices/DEV-2/messages/{}", first.header("mq-uid")), &[], "");
     assert_eq!(next(&service).body, "one");
     for _ in 0..2 {
@@ -111,7 +112,7 @@ fn a_message_can_be_released_deferred_and_rejected() {
     settle(&first, "release");
     let again = next(&service);
     assert_eq!(again.body, "one");
-    // A late repeat does not release the second delivery.
+    // A late duplicate of the first release does not affect the second delivery.
     settle(&first, "release?delay=3600");
     assert_eq!(next(&service).header("etag"), again.header("etag"));
     settle(&again, "release?delay=3600");
@@ -232,7 +233,7 @@ fn a_message_that_is_read_and_never_settled_is_isolated() {
     assert!((11..40).contains(&attempts), "{attempts}");
     assert_eq!(dead_letters(&service, 1), [(Reason::BACKOUT_THRESHOLD_REACHED, "poison".into())]);
 
-    // Responses that are broken off do not count.
+    // Aborted responses do not count as delivery attempts.
     for _ in 0..15 {
         begin(&service, "GET messages/next", &[], "").read_exact(&mut [0; 20]).unwrap();
     }

@@ -1,4 +1,5 @@
-//! What administrators bring from IBM MQ: dumps from Windows and from 9.4, default objects, and the options of its tools.
+//! Compatibility with IBM MQ administration: configuration dumps from Windows and from 9.4, default objects,
+//! and the options of IBM's tools.
 
 use std::fs;
 
@@ -43,7 +44,7 @@ fn a_dump_loads_at_the_start_and_what_has_no_effect_is_kept_and_reported() {
         "{loaded}"
     );
     assert_eq!(tool(&other, &["dmpmqcfg", "-o", "1line"]), dump);
-    // The long name is not cut to that of another user.
+    // The long name must not be truncated, because it would then match another user.
     for name in ["night.worker", "night.worker@WORKS"] {
         let shown = tool(&other, &["dspmqaut", "-n", "WORKS.IN", "-t", "q", "-p", name]);
         assert_eq!(shown.lines().count(), 1, "{shown}");

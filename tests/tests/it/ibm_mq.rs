@@ -1,4 +1,4 @@
-//! A gateway against a second instance that plays the IBM MQ queue manager.
+//! A gateway connected to a second instance that acts as the IBM MQ queue manager.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -69,7 +69,7 @@ fn the_printed_mqsc_is_sufficient_and_admits_nobody_else() {
     let init = Command::new(GATEWAY).args(["init", "--ibm-mq", "--config"]).arg(config).output().unwrap();
     let done = mqsc(&hq, &String::from_utf8(init.stdout).unwrap());
     assert!(done.contains("No commands have a syntax error.") && !done.contains("E: "), "{done}");
-    // The applications' side. Nothing here concerns the gateway's user.
+    // Define the applications' objects and authorities. None of these apply to the gateway's user.
     mqsc(
         &hq,
         "DEFINE QLOCAL(APP.IN)\nDEFINE QLOCAL(APP.REPORTS)\nDEFINE QLOCAL(PAYROLL)\n\
@@ -101,7 +101,7 @@ fn the_printed_mqsc_is_sufficient_and_admits_nobody_else() {
         assert_eq!(reason(connect(user, password).map(drop)), Reason::NOT_AUTHORIZED, "{user} {password:?}");
     }
     let mut as_gateway = connect("mqegate", Some("secret")).unwrap();
-    // As `park release` does.
+    // `park release` opens device queues in this way.
     for name in ["GATE1", "WEST"] {
         as_gateway.open("ORDERS%DEV1", name, OpenOptions::OUTPUT).unwrap();
     }
@@ -121,7 +121,7 @@ fn batches_shrink_to_what_maxumsgs_allows() {
     hq.mqsc("ALTER QMGR MAXUMSGS(12)");
     let mut app = linked::app(&hq);
     let lines: Vec<_> = (0..12).map(|number| number.to_string()).collect();
-    // Six messages fit, but not with their reports and the sync message.
+    // Six messages fit within MAXUMSGS, but not together with their reports and the sync message.
     for line in &lines[..6] {
         app.put_md("ORDERS%DEV1", "GATE1", with_reports(ReportOptions::COA, "DEV.QUEUE.2"), line.clone())
             .unwrap();
@@ -143,7 +143,7 @@ fn a_dead_letter_keeps_the_remaining_expiry() {
     hq.restart();
     let mut gateway = remote::gateway(GATEWAY, &hq, "", "");
     gateway.restart();
-    // The remote source, then the local one.
+    // Test the remote source first, then the local source.
     for mut app in [&hq, &gateway].map(linked::app) {
         let msg_desc = Mqmd { expiry: 90_000, ..persistent() };
         let (md, data) = transmission("NO.DEVICE", msg_desc, Coding::NATIVE, 819);

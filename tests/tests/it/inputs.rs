@@ -1,4 +1,5 @@
-//! Every reader of users' files against every encoding, line ending and size; and foreign text and near misses in both programs.
+//! Input handling in `mqe-gateway` and `device-sim`. Tests every command that reads a user's file with each
+//! encoding, line ending and size, and covers untrusted text and slightly wrong input.
 
 use std::fs::{self, File};
 use std::process::Command;
@@ -13,7 +14,7 @@ use crate::{DEVICE_SIM, GATEWAY, tool, user};
 
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
-/// Runs a shell command in the service's folder, and returns whether it succeeded and all that it printed.
+/// Runs a shell command in the service's folder, and returns whether it succeeded and its combined output.
 pub(crate) fn shell(service: &Service, line: &str) -> (bool, String) {
     let functions =
         r#"gw() { "$GATEWAY" "$@"; }; sim() { c=$1; shift; "$SIM" $c --gateway "$DEVICES" "$@"; }"#;
@@ -29,7 +30,8 @@ pub(crate) fn shell(service: &Service, line: &str) -> (bool, String) {
     (output.status.success(), String::from_utf8(output.stdout).unwrap())
 }
 
-/// Asserts the outcome of a shell command, and a part of its output.
+/// Runs a shell command, asserts that its status matches `succeeds` and that its output contains `part`, and
+/// returns the output.
 #[track_caller]
 pub(crate) fn expect(service: &Service, line: &str, succeeds: bool, part: &str) -> String {
     let (succeeded, output) = shell(service, line);
@@ -41,11 +43,11 @@ struct Reader {
     file: &'static str,
     clean: String,
     command: &'static str,
-    /// What the output contains for the clean file.
+    /// Text that the output must contain when the file is plain UTF-8.
     shows: &'static str,
 }
 
-/// Starts a service with a user and a device, and lists the readers.
+/// Starts a service with a user and a device, and returns it with the commands that read a file.
 fn readers() -> (Service, Vec<Reader>) {
     let service = Service::start(GATEWAY);
     let folder = service.folder();
@@ -122,7 +124,8 @@ fn readers() -> (Service, Vec<Reader>) {
     (service, readers)
 }
 
-/// Returns the text as other systems save it. A form with a cause may be refused with a message that names it.
+/// Returns `text` in the encodings and line endings that other systems use, as (name, bytes, cause). If a
+/// variant has a cause, a command may refuse it with an error that contains the cause.
 fn forms(text: &str) -> Vec<(&'static str, Vec<u8>, Option<&'static str>)> {
     let (crlf, marked) = (text.replace('\n', "\r\n"), format!("\u{feff}{text}"));
     let utf_16 = |text: &str, unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect();
@@ -146,7 +149,7 @@ fn every_reader_takes_every_encoding_and_line_ending() {
         let path = service.folder().join(file);
         fs::write(&path, &clean).unwrap();
         let expected = expect(&service, command, true, shows);
-        // Lines of messages are not converted from a code page.
+        // Skip Windows-1252 for message input, because message lines are not converted from a code page.
         let forms = forms(&clean)
             .into_iter()
             .filter(|(form, ..)| !(command.contains("od -c") && *form == "Windows-1252"));

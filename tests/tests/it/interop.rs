@@ -1,5 +1,5 @@
-//! Unmodified IBM classes against the service: every verb, and a fleet, with a capture that an independent dissector
-//! reads.
+//! Interoperability with IBM's unmodified Java classes: every MQI verb, and a fleet whose traffic is captured
+//! and decoded by an independent dissector.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -22,16 +22,16 @@ const DEVICES: usize = 100;
 const MESSAGES: usize = 1000;
 const SIZE: usize = 200;
 const TIME: Duration = Duration::from_secs(180);
-/// Devices that are played at the same time.
+/// The number of devices that are simulated concurrently.
 const AT_ONCE: usize = 4;
 
-/// Segments that the dissector calls malformed though they are right: message of the dissector and the reason.
+/// Valid segments that the dissector reports as malformed, as (dissector message, reason).
 ///
-/// None at present. What it merely does not know (MQCONN with a body of 472 bytes at FAP 15 and above, SPI RESERVE) it
-/// shows as unknown, not as malformed.
+/// There are none at present. Segments that the dissector does not support (MQCONN with a body of 472 bytes
+/// at FAP 15 and above, SPI RESERVE) are shown as unknown, not as malformed.
 const MALFORMED_ALL_THE_SAME: &[(&str, &str)] = &[];
 
-/// Compiled once for all tests.
+/// Returns the Java test programs, which are compiled once for all tests.
 pub(crate) fn java() -> Option<&'static Java> {
     static JAVA: OnceLock<Option<Java>> = OnceLock::new();
     let prepare = || {
@@ -56,7 +56,7 @@ fn verbs() {
     assert!(ended.stdout.contains(" passed, 0 failed"), "{}", ended.stdout);
 }
 
-/// An administrator's program with IBM's PCFMessageAgent, and a queue that it makes and deletes.
+/// Runs an administration program that uses IBM's PCFMessageAgent, and creates and deletes a queue.
 #[test]
 fn administration() {
     let Some(java) = java() else { return };
@@ -67,8 +67,9 @@ fn administration() {
     assert!(ended.stdout.contains(" passed, 0 failed"), "{}", ended.stdout);
 }
 
-/// The article's case word for word: one definition in MQ, a message to `QueueA%Device0001` at the gateway's name, put by
-/// IBM's own classes into a queue manager that the gateway reaches as a client; the device gets it under `QueueA`.
+/// The basic use case, with one definition in MQ. IBM's classes put a message to `QueueA%Device0001` at the
+/// gateway's name, on a queue manager to which the gateway connects as a client. The device receives it on
+/// `QueueA`.
 #[test]
 fn the_articles_case() {
     let Some(java) = java() else { return };
@@ -83,7 +84,7 @@ fn the_articles_case() {
     assert_eq!(message["queue"], "QueueA");
     assert_eq!(message["payload"], "word for word");
     assert_eq!(message["origin_qmgr"], "HQ");
-    // A message property is a field of the device's message, and no header is in front of its data.
+    // A message property becomes a field of the device's message, and no header precedes the data.
     assert_eq!(message["properties"]["colour"], "blue", "{message:#}");
     assert_eq!(message["format"], "MQSTR");
 }
@@ -120,7 +121,8 @@ fn fleet() {
     relay.flushed(|| dissect(&tshark, &capture, port));
 }
 
-/// Each device pulls all that waits for it and answers each message.
+/// Runs every device, which pulls all of its messages and replies to each. Returns the messages of each
+/// device.
 fn play_devices(service: &Service) -> Vec<Vec<Value>> {
     let pulled = Mutex::new(vec![Vec::new(); DEVICES]);
     let (gateway, folder) = (service.devices(), service.folder());
@@ -143,7 +145,7 @@ fn play_devices(service: &Service) -> Vec<Vec<Value>> {
     pulled.into_inner().unwrap()
 }
 
-/// The numbers at the beginning of the payloads, which must come in order.
+/// Returns the numbers at the start of the payloads. Panics if they are out of order or duplicated.
 fn numbers(messages: &[Value]) -> BTreeSet<usize> {
     let payload = |message: &Value| message["payload"].as_str().unwrap().to_owned();
     let numbers: Vec<usize> =
@@ -154,7 +156,7 @@ fn numbers(messages: &[Value]) -> BTreeSet<usize> {
     set
 }
 
-/// What `device-sim pull` shows of a message of the fleet.
+/// Checks the fields that `device-sim pull` prints for a message to device 42.
 fn check_message(message: &Value) {
     let payload = message["payload"].as_str().unwrap();
     assert!(payload.starts_with("42:") && payload.contains('#'), "{payload}");
@@ -175,13 +177,13 @@ fn check_message(message: &Value) {
         assert_eq!(message[field], value, "{field} of {message:#}");
     }
     assert!(message["uid"].as_str().is_some_and(|uid| uid.matches('-').count() == 2), "{message:#}");
-    // What the classes for Java say of themselves: big- or little-endian IEEE.
+    // The Java classes declare either big-endian or little-endian IEEE encoding.
     assert!(matches!(message["encoding"].as_i64(), Some(273 | 546)), "{message:#}");
     assert!(message["message_id"].as_str().is_some_and(|id| id.len() == 48), "{message:#}");
     assert!(message["reply_to"].to_string().contains("DEV.QUEUE.1"), "{message:#}");
 }
 
-/// The capture as Wireshark's MQ dissector sees it.
+/// Checks the capture with Wireshark's MQ dissector.
 fn dissect(tshark: &Path, capture: &Path, port: u16) {
     let folder = capture.parent().unwrap();
     let lines = |name: &str, filter: &str| -> Vec<String> {
@@ -192,7 +194,7 @@ fn dissect(tshark: &Path, capture: &Path, port: u16) {
         ended.stdout.lines().map(str::to_owned).collect()
     };
     let all = lines("tshark-mq", "mq");
-    // A put has a request and a reply, a get too.
+    // Each message has a put and a get, and each of those has a request and a reply.
     assert!(all.len() > 4 * MESSAGES, "the dissector saw {} segments only", all.len());
     for verb in ["MQPUT", "MQGET", "MQCMIT", "MQDISC"] {
         assert!(all.iter().any(|line| line.contains(verb)), "no {verb} was recognised");

@@ -26,7 +26,8 @@ pub(crate) fn client(api: Api) -> Option<&'static Java> {
     CLIENTS[api as usize].get_or_init(|| api.compile(&folder, &["jms"], Vec::new())).as_ref()
 }
 
-/// Adds a user, which makes the client read with REQUEST_MSGS instead of MQGET, and returns the options to log in.
+/// Adds a user and returns the Java options to log in as that user. With a user, the client reads with
+/// REQUEST_MSGS instead of MQGET.
 fn log_in(service: &Service) -> Vec<String> {
     user(service, "add", "app", PASSWORD);
     vec!["-Duser=app".to_owned(), format!("-Dpassword={PASSWORD}")]
@@ -73,7 +74,8 @@ fn jakarta_with_a_password() {
     check_all(Api::Jakarta, true, false);
 }
 
-/// The client then opens a socket for each session, and interrupts a receive through another socket.
+/// With SHARECNV(1), the client opens a socket for each session, and interrupts a receive through another
+/// socket.
 #[test]
 fn a_receive_is_interrupted_with_one_conversation_on_a_socket() {
     let Some(java) = client(Api::Javax) else { return };
@@ -189,8 +191,8 @@ fn delayed_messages_for_a_device_survive_a_kill() {
     assert_eq!(service.depth("GATE1"), 1, "the third still waits on the transmission queue");
 }
 
-/// Without shared conversations the client runs in migration mode, in which it evaluates selectors itself and sends at most
-/// twelve characters of a password.
+/// Without shared conversations the client runs in migration mode, in which it evaluates selectors itself and
+/// sends at most twelve characters of a password.
 #[test]
 fn poison_messages_are_moved_in_every_mode() {
     let Some(java) = java() else { return };

@@ -1,4 +1,5 @@
-//! Listeners as objects: started by a script, by CONTROL(QMGR), stopped, and one that cannot be.
+//! Listener objects: starting them from a script or with CONTROL(QMGR), stopping them, and a port that is in
+//! use.
 
 use std::time::Duration;
 
@@ -44,7 +45,7 @@ fn a_listener_that_is_started_serves_and_starts_with_the_queue_manager_where_it_
     service.restart();
     wait::until("two listeners", TIME, || (connects(ports[0]) && connects(ports[1])).then_some(()));
     wait::until("one that has stopped", TIME, || (!connects(ports[2])).then_some(()));
-    // Defined again by the script, and only the one starts that does so by itself.
+    // After a restart with a script that only defines the listeners, just the one with CONTROL(QMGR) starts.
     service.stop();
     script(&service, &text[..3].concat());
     service.restart();

@@ -1,4 +1,5 @@
-//! Commands on the gateway's own machine: how they find and reach the service, and whose files they create.
+//! Commands run on the gateway's own host: how they find and connect to the service, and which user owns the
+//! files that they create.
 
 use std::fs;
 use std::io::Write;
@@ -16,7 +17,7 @@ use crate::{GATEWAY, configure, refused, tool};
 const ADMIN_TLS: &str =
     "[tls]\ncert_file = 'own/server.pem'\nkey_file = 'own/server.key'\n[admin]\ntls = true\n";
 
-/// Runs a script that must succeed, and returns both of its outputs.
+/// Runs a script that must succeed, and returns its combined stdout and stderr.
 #[track_caller]
 fn run(folder: &Path, script: &str) -> String {
     shell(folder, &format!("exec 2>&1; {script}")).succeeded().stdout
@@ -25,12 +26,12 @@ fn run(folder: &Path, script: &str) -> String {
 #[test]
 fn commands_work_in_any_state_of_the_certificate() {
     let service = Service::prepare(GATEWAY).with_config(ADMIN_TLS);
-    // Longer than a socket address.
+    // A path that is too long for a Unix socket address.
     let data = service.folder().join("long".repeat(40));
     let mut service = service.with_data(&data);
     run(service.folder(), "$G gen-certs own; $G gen-certs other");
     service.restart();
-    // The next start replaces the socket that this leaves.
+    // The kill leaves a stale socket, which the next start replaces.
     service.kill();
     assert!(refused(&service, &["status"]).contains("no response"));
     service.restart();
@@ -58,7 +59,7 @@ fn commands_work_in_any_state_of_the_certificate() {
         "{trail}"
     );
 
-    // A second service must not take the socket of the first.
+    // A second service must not take over the socket of the first.
     assert!(!service.spawn().wait(integration_tests::service::STOP).status.success());
     tool(&service, &["status"]);
     service.stop();

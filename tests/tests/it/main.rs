@@ -1,7 +1,7 @@
-//! The product as its users have it: processes, real sockets, a data directory. One program for all of these tests, as
-//! each one links the whole gateway.
+//! End-to-end tests with real processes, sockets and data directories. They share one test binary, because
+//! each binary links the whole gateway.
 
-// Helpers of tests fail as loudly as the tests.
+// Clippy's exemptions for tests do not cover helper functions, which may panic too.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails loudly")]
 
 mod acceptance;
@@ -78,12 +78,13 @@ use std::process::{Command, Output};
 
 use integration_tests::service::Service;
 
-/// The gateway under test.
+/// The path of the gateway executable under test.
 const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
-/// The device simulator under test.
+/// The path of the device simulator executable under test.
 const DEVICE_SIM: &str = env!("CARGO_BIN_EXE_device-sim-under-test");
 
-/// A command of an operator against a service; its output.
+/// Runs an operator command on the service's data directory, asserts that it succeeds, and returns its
+/// stdout.
 #[track_caller]
 fn tool(service: &Service, args: &[&str]) -> String {
     let output = command(service, args);
@@ -92,7 +93,7 @@ fn tool(service: &Service, args: &[&str]) -> String {
     text
 }
 
-/// One that is refused; why.
+/// Runs an operator command, asserts that it exits with status 1, and returns its stderr.
 #[track_caller]
 fn refused(service: &Service, args: &[&str]) -> String {
     let output = command(service, args);
@@ -106,14 +107,15 @@ fn command(service: &Service, args: &[&str]) -> Output {
     command.output().unwrap()
 }
 
-/// Adds a user, or with `passwd` changes the password, which is left in the file `password` in the service's folder.
+/// Runs `users add` or `users passwd`, as selected by `verb`. Leaves the password in the file `password` in
+/// the service's folder.
 #[track_caller]
 fn user(service: &Service, verb: &str, name: &str, password: &str) {
     std::fs::write(service.folder().join("password"), password).unwrap();
     tool(service, &["users", verb, name, "--password-file", "password"]);
 }
 
-/// Commands of MQSC that are all done; what runmqsc says.
+/// Runs MQSC commands that must all succeed, and returns the output of `runmqsc`.
 #[track_caller]
 fn mqsc(service: &Service, text: &str) -> String {
     let file = service.folder().join("commands.mqsc");
@@ -121,7 +123,7 @@ fn mqsc(service: &Service, text: &str) -> String {
     tool(service, &["runmqsc", "-f", &file.display().to_string()])
 }
 
-/// Replaces the configuration of a service that was started with one.
+/// Overwrites the configuration file of a service that was started with one.
 fn configure(service: &Service, text: &str) {
     std::fs::write(service.folder().join("under-test.toml"), text).unwrap();
 }

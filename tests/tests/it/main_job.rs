@@ -1,4 +1,4 @@
-//! The main job from end to end, under the conditions of a careless deployment.
+//! The main use case from end to end, with a large fleet and a badly configured deployment.
 
 use std::process::Command;
 use std::time::Duration;
@@ -17,7 +17,8 @@ const PER_DEVICE: usize = 2;
 const MESSAGES: usize = DEVICES * PER_DEVICE;
 const TIME: Duration = Duration::from_secs(240);
 
-/// Pulls a device's messages, replies to each with its own text, and returns the numbers that they start with.
+/// Pulls a device's messages, echoes each one as a reply, and returns the numbers at the start of their
+/// payloads.
 async fn pull_and_reply(gateway: String, number: usize) -> Vec<usize> {
     let options = DeviceOptions {
         place: Place::Memory(MemoryDisk::default()),
@@ -39,8 +40,9 @@ async fn pull_and_reply(gateway: String, number: usize) -> Vec<usize> {
     numbers
 }
 
-/// IBM's client puts to a queue manager that has the same name as the gateway's embedded one. The gateway cannot write its log,
-/// and has fewer file descriptors than there are devices, all of which connect at the same time.
+/// IBM's client puts to a queue manager that has the same name as the gateway's embedded one. The gateway
+/// cannot write its log, and has fewer file descriptors than there are devices, all of which connect at the
+/// same time.
 #[test]
 fn fifteen_hundred_devices_pull_and_reply_exactly_once() {
     let Some(java) = java() else { return };

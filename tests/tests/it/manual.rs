@@ -1,4 +1,4 @@
-//! Runs the `sh` examples of the README and the manual as they are written, except that the ports are free ones.
+//! Runs the `sh` examples of the README and the manual as written, with only the ports replaced by free ones.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -96,7 +96,7 @@ fn the_channel_example_carries_messages_both_ways() {
 
 #[test]
 fn the_trigger_example_starts_its_program() {
-    // The trigger monitor needs the channel that it uses by default.
+    // The trigger monitor needs the admin channel, which is its default.
     let start = "MQSERVER=${MQSERVER/APP/ADMIN}\nmqe-gateway run > /dev/null &\nuntil mqe-gateway status > /dev/null; do sleep 0.2; done\n";
     let output = run(&format!("{start}{}", examples("gateway/docs/guide/triggering.md")));
     assert!(output.ends_with("printing: first order\nprinting: second order\n"), "{output}");

@@ -1,4 +1,5 @@
-//! The budget for incoming messages: what counts against it, and what happens when it is used up.
+//! The memory budget for incoming messages: which bytes count against it, and the behaviour when it is
+//! exhausted.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -22,19 +23,19 @@ use crate::{GATEWAY, tool};
 
 const TIME: Duration = Duration::from_secs(120);
 const QUEUE: &str = "DEV.QUEUE.1";
-/// The length of the messages that stall, and how much of each is sent.
+/// The declared length of a stalled upload. Only `SENT` bytes of it are sent.
 const LENGTH: usize = 600_000;
 const SENT: usize = 4 * PART_BYTES as usize;
 
 fn open(address: SocketAddr, bytes: &[u8]) -> TcpStream {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(TIME)).unwrap();
-    // The gateway may refuse it before the end.
+    // Ignore errors, because the gateway may close the connection before all bytes are written.
     let _ = stream.write_all(bytes);
     stream
 }
 
-/// Returns all that arrives until the gateway closes the connection.
+/// Reads until the gateway closes the connection, and returns the received text.
 fn rest(mut stream: TcpStream) -> String {
     let mut bytes = Vec::new();
     let _ = stream.read_to_end(&mut bytes);
@@ -77,7 +78,7 @@ fn native(service: &Service, device: &str) -> Frames {
     Frames::connect(service.devices(), device, Incarnation(0), SessionId(0))
 }
 
-/// Sends the first parts of a put.
+/// Sends only the first parts of a multi-part put.
 fn native_parts(service: &Service, device: &str) -> TcpStream {
     let hello = Hello { part_bytes: PART_BYTES, ..Hello::new(device.parse().unwrap()) };
     let mut frames = Frames::resume(service.devices(), hello, Vec::new());
@@ -88,7 +89,8 @@ fn native_parts(service: &Service, device: &str) -> TcpStream {
     frames.into_stream()
 }
 
-/// Starts an MQPUT through a proxy that stops forwarding in the middle of it. Returns the proxy's connection to the gateway.
+/// Starts an MQPUT through a proxy that stops forwarding in the middle of it. Returns the proxy's connection
+/// to the gateway.
 fn mq_put(service: &Service) -> TcpStream {
     let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
     let server = format!("DEV.APP.SVRCONN/TCP/127.0.0.1({})", proxy.local_addr().unwrap().port());
@@ -101,7 +103,7 @@ fn mq_put(service: &Service) -> TcpStream {
     gateway
 }
 
-/// Leaves a message incomplete in each protocol.
+/// Starts an incomplete upload over each protocol.
 fn stall_everywhere(service: &Service) -> [TcpStream; 6] {
     let mut whole_frame = native(service, "DEV_NATIVE").into_stream();
     whole_frame.write_all(&Frame::Put(native_put(LENGTH)).to_bytes(RequestId(9))[..SENT]).unwrap();
@@ -117,7 +119,7 @@ fn stall_everywhere(service: &Service) -> [TcpStream; 6] {
 
 #[track_caller]
 fn wait_until_counted(service: &Service, bytes: usize) {
-    // The protocols' headers make a small difference.
+    // Allow 1% for protocol headers.
     let is_near = || (service.metric("mqe_incoming_bytes") as usize).abs_diff(bytes) <= bytes / 100;
     wait::until(&format!("{bytes} incoming bytes"), TIME, || is_near().then_some(()));
 }
@@ -133,7 +135,7 @@ fn every_listener_counts_bytes_as_they_arrive() {
         "{status}"
     );
     streams.iter().for_each(|stream| stream.shutdown(Shutdown::Write).unwrap());
-    // The parts are kept, so that their device can resume.
+    // The parts of the multi-part put are kept, so that the device can resume it.
     wait_until_counted(&service, SENT);
 }
 
@@ -151,7 +153,8 @@ fn every_listener_ends_a_stalled_upload() {
 
 #[test]
 fn stalled_and_interrupted_uploads_give_way() {
-    // Both uploads fit, with their spare memory. Each holds more than the reserve, an eighth of the budget.
+    // Both uploads fit in the budget, including their spare buffer capacity. Each holds more than the
+    // reserve, which is an eighth of the budget.
     let service = start("[limits]\nincoming_bytes_max = 2000000\nupload_stall_seconds_max = 3600");
     let parts = native_parts(&service, "DEV_PARTS");
     // Dropping the stream could reset the connection, and lose the end of the last part.
@@ -160,7 +163,7 @@ fn stalled_and_interrupted_uploads_give_way() {
     wait_until_counted(&service, SENT);
     let stalled = http_put(service.http(), "DEV_STALLED", LENGTH, SENT);
     wait_until_counted(&service, 2 * SENT);
-    // It is longer than the whole budget, so it needs the memory of both.
+    // This put is larger than the whole budget, so both uploads must be evicted.
     let put = || rest(http_put(service.http(), "DEV1", 2 << 20, 2 << 20));
     wait::until("the put", TIME, || put().starts_with("HTTP/1.1 201").then_some(()));
     assert!(rest(stalled).starts_with("HTTP/1.1 408"));
@@ -170,7 +173,7 @@ fn stalled_and_interrupted_uploads_give_way() {
 #[test]
 fn a_put_that_finds_no_memory_is_told_to_retry() {
     let service = start("[limits]\nincoming_bytes_max = 1048576");
-    // A complete publication stays in memory while its queue is full.
+    // A fully received PUBLISH stays in memory while its queue is full.
     service.mqsc("ALTER QLOCAL(DEV.QUEUE.1) MAXDEPTH(0)");
     let mut holder = Client::connect(&service, mqtt::connect("DEV_HOLDER", true), false);
     holder.send(Packet::Publish(publication("DEV_HOLDER", LENGTH)));

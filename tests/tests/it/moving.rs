@@ -1,4 +1,4 @@
-//! `devices move` as an operator and a device see it.
+//! Moving a device between gateways with `devices move`, from the operator's and the device's point of view.
 
 use std::io::Write;
 use std::net::TcpListener;
@@ -23,7 +23,7 @@ fn a_device_follows_its_move_and_needs_the_old_gateway_no_more() {
     let device = Device::new(DEVICE_SIM, peers.gates[0].devices(), "DEV1", peers.gates[0].folder());
     let mut app = Mq::connect(&peers.gates[0].connect_options("DEV.APP.SVRCONN")).unwrap();
     let mut pull = device.start_pull(&["--max", "4", "--wait", "60"]);
-    // The long one has a file of its own at each gateway.
+    // Long enough to be stored in its own body file at each gateway.
     let long = "forwarded ".repeat(120_000);
     for (text, order) in
         [("first", None), (&long, Some((0, 2))), ("back", Some((1, 1))), ("there again", Some((0, 2)))]
@@ -83,7 +83,7 @@ fn a_device_that_was_just_moved_is_unseen_at_neither_gateway() {
     }
 }
 
-/// Starts GATE1, GATE2 and GATE3 as peers. `before` comes first in each list of addresses.
+/// Starts GATE1, GATE2 and GATE3 as peers. `before` is prepended to each peer's address list.
 fn three_gateways(before: &str) -> [Service; 3] {
     let gates = ["GATE1", "GATE2", "GATE3"].map(|name| Service::prepare(GATEWAY).named("QM1", name));
     let peers = gates.each_ref().map(|gate| (gate.names().1, gate.devices()));
@@ -173,7 +173,7 @@ fn a_device_is_adopted_when_its_old_gateway_is_lost_and_that_gateway_may_return(
         [0, 1].map(|at| Device::new(DEVICE_SIM, peers.gates[at].devices(), "DEV1", &folder));
     at_old.push("DEV.QUEUE.1", &["earlier reading".to_owned()]);
     put(&peers.gates[0], "transferred");
-    // The answer to the batch is lost.
+    // Hold back the response to the transferred batch, so that it is lost.
     let trap = peers.switch.hold_after(5);
     peers.move_device(0, "DEV1 --to GATE2 --wait 0").succeeded();
     let held = trap.recv_timeout(TIME).unwrap();

@@ -1,6 +1,6 @@
-//! The case list of the MQI (`cases/mqi`), played with IBM's own classes against the service: in each shape of the
-//! protocol, at each level, and in the other byte order. A row that was not played is a failure like one that came out
-//! wrong. What the cases are, and how they are judged, is in `interop/java/Mqi*.java`.
+//! Runs the MQI test cases (`cases/mqi`) against the service with IBM's Java classes: with and without shared
+//! conversations, at each protocol level, and in both byte orders. A case that did not run counts as a
+//! failure. `interop/java/Mqi*.java` implements the cases and checks their results.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -12,30 +12,31 @@ use integration_tests::tools;
 use crate::GATEWAY;
 use crate::interop::java;
 
-/// The first line of a table of cases.
+/// The header line of a case table.
 const HEADER: &str = "id\tverb\toptions\tstate\tcc\treason\tsection";
-/// The whole list, on a busy machine.
+/// The timeout for running all cases on a busy host.
 const TIME: Duration = Duration::from_secs(900);
-/// The channel that has every authority.
+/// The channel with full authority.
 const CHANNEL: &str = "DEV.ADMIN.SVRCONN";
-/// The folder whose cases end the service.
+/// The folder of the cases that shut the service down.
 const ENDING: &str = "quiesce";
-/// Reasons that an MQI call can return, ranges apart.
+/// The minimum number of reason codes in `reasons.tsv`: those that an MQI call can return, excluding ranges.
 const REASONS: usize = 200;
-/// Rows that the list has at least.
+/// The minimum total number of cases.
 const ROWS_MIN: usize = 400;
-/// What is played of levels and byte orders that are not the usual ones, if the full counts are not wanted.
+/// The groups of cases that run for non-default protocol levels and byte orders, unless `MQE_TESTS=full` is
+/// set.
 const SHORT: &[&str] = &["connect", "group", "inquire", "property"];
 
-/// How the protocol is spoken.
+/// The protocol settings for one run of the cases.
 struct Shape {
-    /// Conversations on a socket: 0 is shape A, more is shape B.
+    /// The channel's SHARECNV: the number of conversations per socket, or 0 to disable sharing.
     sharing: u32,
-    /// Keys of the configuration.
+    /// Additional gateway configuration, in TOML.
     config: &'static str,
 }
 
-/// A row of a table.
+/// One test case from a table.
 struct Row {
     id: String,
     completion: u32,
@@ -65,7 +66,7 @@ fn mqi_big_endian() {
     play_areas("shape B, big-endian", &shape);
 }
 
-/// The folders below: queue managers of other kinds, each with tables of its own.
+/// Runs the cases in the subfolders, each of which needs a differently configured queue manager.
 #[test]
 fn mqi_other_queue_managers() {
     for folder in folders().into_iter().filter(|folder| !folder.ends_with(ENDING)) {
@@ -75,7 +76,7 @@ fn mqi_other_queue_managers() {
     }
 }
 
-/// The queue manager ends in order: each case has one of its own, and ends it.
+/// Runs the cases for an orderly shutdown. Each case gets its own queue manager and stops it.
 #[test]
 fn mqi_quiesce() {
     let folder = cases().join(ENDING);
@@ -111,7 +112,8 @@ fn all_tables_are_whole() {
     println!("{} rows in {} folders", rows.len(), all.len());
 }
 
-/// Every reason that an MQI call can return: with the cases in which it comes, or with why none can bring it about.
+/// Checks that each reason code an MQI call can return is listed either with the cases that produce it, or
+/// with an explanation of why no case can.
 #[test]
 fn each_reason_has_its_cases() {
     let all = std::iter::once(cases()).chain(folders());
@@ -187,7 +189,7 @@ fn play(name: &str, shape: &Shape) {
     play_in(name, &cases(), shape);
 }
 
-/// The whole list with the full counts, else [`SHORT`].
+/// Runs all cases if `MQE_TESTS=full` is set, and otherwise only the groups in [`SHORT`].
 #[track_caller]
 fn play_areas(name: &str, shape: &Shape) {
     if tools::full() {
@@ -204,7 +206,7 @@ fn play_folder(folder: &Path, shape: &Shape) {
     play_in(&name, folder, shape);
 }
 
-/// Plays the tables of a folder: each row must be there, and be as the table says.
+/// Runs the tables in a folder. Every case must run and give the expected result.
 #[track_caller]
 fn play_in(name: &str, folder: &Path, shape: &Shape) {
     let wanted = rows(folder).into_iter().map(|row| row.id).collect();
@@ -234,7 +236,8 @@ fn arguments(service: &Service, folder: &Path) -> Vec<String> {
     vec![service.mq().port().to_string(), CHANNEL.to_owned(), folder.display().to_string()]
 }
 
-/// The service with the objects of the cases, those of the folder, and its channel in the shape wanted.
+/// Starts the service with the common test objects, the folder's own objects, and the given protocol
+/// settings.
 fn start(folder: &Path, shape: &Shape) -> Service {
     let mut service = Service::prepare(GATEWAY);
     if !shape.config.is_empty() {

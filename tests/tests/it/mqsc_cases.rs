@@ -1,5 +1,6 @@
-//! The scripts of `tests/cases/mqsc` through runmqsc of a service, against `expected.json`: each command's message, the closing
-//! lines, the exit status, what objects are like afterwards, and all of it a second time where that is said.
+//! Runs the scripts in `tests/cases/mqsc` through `runmqsc` and compares the results with `expected.json`:
+//! each command's message, the summary lines, the exit status and the final attributes of the objects.
+//! Scripts with a `second_run` entry are run twice.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -29,7 +30,8 @@ fn runmqsc(service: &Service, file: &Path) -> Session {
 }
 
 impl Session {
-    /// What is shown for the command with this number, or for the line that it shares with others.
+    /// Returns the output for the command with this number. Commands on the same input line share their
+    /// output.
     fn answer(&self, number: u64) -> String {
         let numbered =
             |line: &str| line.get(..6)?.trim().parse::<u64>().ok().filter(|_| line[6..].starts_with(" : "));
@@ -50,7 +52,7 @@ impl Session {
         answer
     }
 
-    /// The three closing lines as numbers: read, syntax errors, not processed.
+    /// Parses the three summary lines into counts: commands read, syntax errors, and commands not processed.
     fn closing(&self) -> [u64; 3] {
         let lines: Vec<&str> = self.out.lines().rev().take(3).collect();
         let number = |line: &str| match line.split(' ').next() {
@@ -78,7 +80,7 @@ fn each_command_of_each_script_is_answered_as_expected() {
             let second = runmqsc(&service, &folder.join(file));
             check_second(&second, second_expected, file, &mut wrong);
         }
-        // The one password in the scripts, which stands on two lines.
+        // The only password in the scripts is split over two lines, so search for both pieces.
         let everything = format!("{}{}{}", first.out, service.log(), crate::tool(&service, &["dmpmqcfg"]));
         for piece in ["tulip", " : 77')"] {
             if everything.contains(piece) {
@@ -155,7 +157,7 @@ fn check_command(service: &Service, session: &Session, expected: &Value, gone: b
     Ok(())
 }
 
-/// Several commands on one line have one echo.
+/// Returns whether the command shares an input line with another. Such commands are echoed only once.
 fn shares_its_line(session: &Session, expected: &Value) -> bool {
     let number = expected["n"].as_u64().unwrap();
     !session.out.lines().any(|line| line.starts_with(&format!("{number:6} : ")))
@@ -166,7 +168,7 @@ fn is_error(line: &str) -> bool {
     line.starts_with("AMQ") && line.get(7..8) == Some("E")
 }
 
-/// What the object is like at the end, unless a later command says something else.
+/// Checks that the object has the expected attributes after the whole script has run.
 fn check_attributes(
     service: &Service,
     expected: &Value,

@@ -1,4 +1,4 @@
-//! MQSC scripts at the start.
+//! MQSC scripts that are applied at startup.
 
 use std::fs;
 

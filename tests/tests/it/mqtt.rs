@@ -1,4 +1,4 @@
-//! MQTT devices: ids, topics, properties, flow control and wills. The kills are in `crash/mqtt.rs`.
+//! MQTT devices: ids, topics, properties, flow control and wills. The crash tests are in `crash/mqtt.rs`.
 
 mod bad_input;
 mod clients;
@@ -26,7 +26,7 @@ pub(crate) fn start(config: &str) -> Service {
     service
 }
 
-/// Puts messages to queue CMD of a device, and waits until they are in its queue.
+/// Puts messages to a device's queue CMD, and waits until the gateway has stored them for the device.
 pub(crate) fn send(service: &Service, name: &str, messages: &[&str]) {
     let mut app = app(service);
     for message in messages {
@@ -35,7 +35,7 @@ pub(crate) fn send(service: &Service, name: &str, messages: &[&str]) {
     service.wait_until_handed_over();
 }
 
-/// Waits for so many dead letters, and takes their reasons and data.
+/// Waits for `count` dead letters, drains the queue, and returns each one's reason and data.
 #[track_caller]
 pub(crate) fn dead_letters(service: &Service, count: u64) -> Vec<(Reason, bytes::Bytes)> {
     wait::until("dead letters", TIME, || (service.depth("DEV.DEAD.LETTER.QUEUE") >= count).then_some(()));
@@ -130,7 +130,7 @@ fn a_request_reaches_a_device_with_its_properties_and_the_reply_comes_back() {
     let found = mq_wire::properties_of(Described::by(&got.md), &got.data);
     assert_eq!(found.get("colour"), Some(&PropertyValue::String("green".to_owned())));
 
-    // Through MQ and back to the device, no property is lost.
+    // No property is lost on a round trip through MQ and back to the device.
     app.put_md("ECHO%DEV1", "GATE1", got.md, got.data).unwrap();
     let echoed = client.message("done").properties.unwrap();
     assert_eq!(echoed.content_type.as_deref(), Some("text/plain"));
@@ -177,7 +177,8 @@ fn a_session_ends_with_its_expiry_or_a_clean_start_and_its_messages_stay() {
     let mut client = Client::subscribed(&service, "DEV1", QoS::AtLeastOnce);
     let pkid = client.message("one").pkid;
 
-    // Without a subscription, a resumed session finishes what it began and gets nothing new.
+    // Without a subscription, a resumed session completes its in-flight deliveries but receives no new
+    // messages.
     client.send(Packet::Unsubscribe(Unsubscribe { pkid: 1, ..Unsubscribe::new("devices/DEV1/in/#", None) }));
     expect!(client, Packet::UnsubAck(_));
     send(&service, "DEV1", &["two"]);
@@ -201,7 +202,7 @@ fn qos_0_needs_the_consent_of_the_class_and_is_sent_once() {
     client.sync();
     assert_eq!(service.device("DEV2").unwrap()["counters"]["delivered"], 1);
 
-    // More than the credit, and then the end of the stream.
+    // Publish more than the flow control credit allows, and then close the connection.
     (0..200).for_each(|_| strict.send(Packet::Publish(publish(OUT, QoS::AtMostOnce, 0, "fire"))));
     drop(strict);
     wait::until("all of them", TIME, || (service.depth("DEV.QUEUE.1") == 200).then_some(()));

@@ -1,5 +1,5 @@
-//! What an operator does with a running gateway: sources paused and resumed, exits loaded anew, parked messages purged; and what
-//! the lists look like.
+//! Operator commands on a running gateway: pausing and resuming sources, reloading exits, purging parked
+//! messages, and the list formats.
 
 use std::time::Duration;
 
@@ -49,7 +49,7 @@ fn a_source_that_is_paused_moves_nothing_and_holds_nothing() {
     both_are(&gateway, "PAUSED");
     app.put_one("ORDERS%DEV00001", "GATE1", "down").unwrap();
     device(&gateway, "DEV00001").push("DEV.QUEUE.1", &["up".to_owned()]);
-    // In nobody's unit of work, else it could not be seen here.
+    // A browse can find the message only if the source does not hold it in a unit of work.
     let queue = app.open("GATE1", "", OpenOptions::BROWSE).unwrap();
     let found = wait::until("the message", TIME, || {
         app.get(queue, GetOptions::BROWSE_FIRST, Duration::ZERO).unwrap()
@@ -156,7 +156,7 @@ fn parked_messages_are_purged_for_a_device_and_for_all() {
     tool(&service, &["park", "purge"]);
     assert!(parked(0).is_some());
     assert_eq!(service.depth("DEV.DEAD.LETTER.QUEUE"), 0);
-    // Who is let in later gets what comes later.
+    // A device that is added after the purge receives only the messages put after it.
     tool(&service, &["devices", "add", "PUMP7"]);
     app.put_one("ORDERS%PUMP7", "GATE1", "after the purge").unwrap();
     assert_eq!(device(&service, "PUMP7").pull(1)[0]["payload"], "after the purge");
@@ -195,6 +195,6 @@ fn the_lists_of_sources_and_exits() {
     let exits = tool(&gateway, &["exits", "list"]);
     let words: Vec<Vec<&str>> = exits.lines().map(|line| line.split_whitespace().collect()).collect();
     assert_eq!(words[0].join(" "), "EXIT CALLS REFUSED FAILURES TIMEOUTS MEAN US MAX US");
-    // Behind these are the times.
+    // The remaining columns are timings, which vary.
     assert_eq!(words[1][..5], ["destination-rewrite", "6", "0", "0", "0"]);
 }

@@ -1,4 +1,5 @@
-//! Who may use the admin API: named operators and their roles, TLS, and the separate listener for monitoring.
+//! Access control for the admin API: named operators and their roles, TLS, and the separate monitoring
+//! listener.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -19,7 +20,7 @@ fn add(service: &Service, name: &str, role: &str) -> String {
     tool(service, &["operators", "add", name, "--role", role]).trim().to_owned()
 }
 
-/// Returns the status of a request. A body makes it a POST.
+/// Sends a request and returns the HTTP status. The method is POST if there is a body, and GET otherwise.
 fn status(address: SocketAddr, token: &str, path: &str, body: &str) -> u16 {
     let mut stream = TcpStream::connect(address).unwrap();
     let method = if body.is_empty() { "GET" } else { "POST" };
@@ -34,7 +35,7 @@ fn status(address: SocketAddr, token: &str, path: &str, body: &str) -> u16 {
     String::from_utf8_lossy(&head[9..]).parse().unwrap()
 }
 
-/// Returns the operator of the last audit line for an act.
+/// Waits for an audit entry for the action `act`, and returns the operator of the latest one.
 fn operator_of(service: &Service, file: &str, act: &str) -> Value {
     wait::until(act, TIME, || {
         let text = std::fs::read_to_string(service.data().join(file)).ok()?;
@@ -73,7 +74,8 @@ fn roles_are_enforced_and_audited_and_changes_need_no_restart() {
     assert_eq!(operator_of(&service, "audit.jsonl", "add-device"), "ann");
     assert_eq!(operator_of(&service, "audit-access.jsonl", "operate"), "helpdesk");
 
-    // Without options, the tool finds the service through the environment and must not try a channel instead.
+    // Without options, the tool finds the service through the environment. It must not fall back to a client
+    // channel.
     let mut browse = Command::new(GATEWAY);
     browse.args(["amqsbcg", "DEV.QUEUE.1"]).env("MQE_DATA", service.data()).env("MQE_ADMIN_TOKEN", &reader);
     let error = String::from_utf8(browse.output().unwrap().stderr).unwrap();
@@ -142,7 +144,8 @@ fn the_admin_listener_requires_tls_and_the_monitoring_listener_serves_nothing_el
         let error = refused(&service, &args);
         assert!(error.contains(expected), "{args:?}: {error}");
     }
-    // Without a socket, as with an older service, a command trusts the certificate that the configuration names.
+    // Without the admin socket, as with an older release, a command connects over TCP and trusts the
+    // certificate named in the configuration.
     std::fs::remove_file(service.data().join("admin.sock")).unwrap();
     let local =
         ["status", "--config", "under-test.toml", "--cert", "own/client.pem", "--key", "own/client.key"];

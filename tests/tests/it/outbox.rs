@@ -1,5 +1,5 @@
-//! The outbox of a gateway to another queue manager: puts that wait for it, and what cannot be put as it is; and what is too
-//! long for the channel on its way to a device.
+//! The outbox from a gateway to a remote queue manager: puts that wait for the queue manager, and puts that
+//! cannot be delivered. Also covers messages to a device that are too long for the channel.
 
 use std::process::Command;
 use std::time::Duration;
@@ -34,7 +34,7 @@ fn gateway(hq: &Service, source: &str, more: &str) -> Service {
     gateway
 }
 
-/// A queue manager with these definitions besides; they are read again at each start.
+/// Starts a queue manager with additional MQSC definitions. The script is read again at each start.
 fn queue_manager(definitions: &str) -> Service {
     let mut hq = remote::queue_manager(GATEWAY);
     define(&hq, definitions);
@@ -47,7 +47,7 @@ fn define(hq: &Service, definitions: &str) {
     std::fs::write(script, format!("{}{definitions}\n", remote::DEFINITIONS)).unwrap();
 }
 
-/// Of the channel that the gateway uses.
+/// Returns the MQSC command that sets MAXMSGL on the channel that the gateway uses.
 fn longest(length: u32) -> String {
     format!("ALTER CHANNEL(DEV.ADMIN.SVRCONN) CHLTYPE(SVRCONN) MAXMSGL({length})")
 }
@@ -64,12 +64,12 @@ fn device(gateway: &Service, name: &str) -> Device {
     Device::new(DEVICE_SIM, gateway.devices(), name, gateway.folder())
 }
 
-/// What status says of the outbox.
+/// Returns the outbox's entry in the status.
 fn outbox(gateway: &Service) -> Value {
     gateway.source("outbox")
 }
 
-/// Waits until so many entries are left: what was put is committed then.
+/// Waits until the outbox has `left` entries. All entries that have left it are committed by then.
 fn until_left(gateway: &Service, left: u64) {
     wait::until("the outbox", TIME, || (outbox(gateway)["waiting"] == left).then_some(()));
 }
@@ -78,13 +78,15 @@ fn texts(mq: &mut Mq, queue: &str) -> Vec<String> {
     mq.drain(queue).iter().map(|got| String::from_utf8_lossy(&got.data).into_owned()).collect()
 }
 
-/// What arrives on a queue, when it is committed: the depth counts what is not.
+/// Waits for committed messages on a queue and returns them. The queue depth is not suitable, because it
+/// includes uncommitted messages.
 #[track_caller]
 fn arrived(mq: &mut Mq, queue: &str) -> Vec<Got> {
     wait::until(queue, TIME, || Some(mq.drain(queue)).filter(|all| !all.is_empty()))
 }
 
-/// Puts to the queue at the gateway's default, and what became of them.
+/// Puts `texts` from a device to `queue` at the gateway's default queue manager, and returns the outcomes.
+/// `change` can modify each put.
 #[track_caller]
 fn put(gateway: &Service, name: &str, queue: &str, texts: &[String], change: fn(&mut NewPut)) -> Flushed {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -104,7 +106,8 @@ fn put(gateway: &Service, name: &str, queue: &str, texts: &[String], change: fn(
     })
 }
 
-/// exactly-once.md#device-to-mq: "where a queue waits for MQ before it answers, the answer to a repeat waits too".
+/// With `put_wait`, a put is acknowledged only when it has reached MQ. The same holds for a repeat after a
+/// crash (exactly-once.md#device-to-mq).
 #[test]
 fn a_put_that_waits_is_answered_when_it_is_in_the_queue_manager_also_by_a_gateway_that_was_killed() {
     let (mut hq, mut gateway) = pair("put_wait = true", "[devices]\nlong_poll_seconds_max = 1\n");
@@ -166,7 +169,8 @@ fn a_put_that_expires_in_the_outbox_is_reported_and_counted_apart() {
     assert!(outbox.len() == 1 && outbox[0].ends_with(" 2"), "{outbox:?}");
 }
 
-/// exactly-once.md#device-to-mq: "what can never be put goes to the dead-letter queue"; what no queue there can take ends here.
+/// A message that can never be put is dead-lettered (exactly-once.md#device-to-mq). If the remote dead-letter
+/// queue cannot take it, the gateway's own is used.
 #[test]
 fn a_put_that_is_too_long_holds_nobody_and_is_a_dead_letter_where_one_can_be_made() {
     let hq = queue_manager(&format!("DEFINE QLOCAL(SHORT) MAXMSGL(1000)\n{}", longest(50_000)));
@@ -182,7 +186,7 @@ fn a_put_that_is_too_long_holds_nobody_and_is_a_dead_letter_where_one_can_be_mad
     let letters = app.drain(DEAD);
     let (header, body) = dead_letter(&letters[0]);
     assert_eq!((letters.len(), header.reason, body.len()), (1, Reason::MSG_TOO_BIG_FOR_Q, 2_000));
-    // Neither this nor its dead letter goes through the channel.
+    // Both this message and its dead letter are too long for the channel.
     put(&gateway, "DEV00001", "DEV.QUEUE.1", &[long(100_000), "behind it".to_owned()], reported);
     let came = arrived(&mut app, "DEV.QUEUE.1");
     assert_eq!((came.len(), &came[0].data[..]), (1, &b"behind it"[..]));
@@ -224,7 +228,8 @@ fn a_put_that_is_too_long_is_parked_without_a_dead_letter_queue_and_refused_to_a
     assert_eq!((waiting.depth(DEAD), hq.depth(DEAD)), (0, 0));
 }
 
-/// Through the exits, and past every queue manager: as applications address them, and by name.
+/// Messages between devices pass through the exits and bypass every queue manager. A device can use an
+/// application's address syntax, or name the target device as the queue manager.
 #[test]
 fn devices_reach_each_other() {
     let (hq, gateway) = pair("", "");
@@ -251,7 +256,7 @@ fn a_message_that_is_too_long_for_the_channel_says_so_and_what_is_before_it_goes
     let mut hq = queue_manager(&longest(50_000));
     let gateway = gateway(&hq, "", "");
     let mut app = app(&hq);
-    // Together, so that they are in one batch.
+    // Commit the messages together, so that they form one batch.
     let target = app.open("ORDERS%DEV00001", "GATE1", OpenOptions::OUTPUT).unwrap();
     for text in ["before it".to_owned(), long(100_000), "behind it".to_owned()] {
         app.put(target, persistent(), PutOptions::SYNCPOINT, text).unwrap();
@@ -300,7 +305,7 @@ fn an_entry_that_cannot_be_read_holds_its_device_until_an_operator_drops_it() {
     assert_eq!(texts(&mut app, "DEV.QUEUE.1"), ["behind it"]);
     wait::until("no problem any more", TIME, || problem(&gateway).is_none().then_some(()));
     assert!(gateway.log().contains("was dropped and its message is lost"));
-    // Nothing else can be lost by it.
+    // Repeating the command fails, so it cannot drop another entry.
     let again =
         Command::new(GATEWAY).args(["sources", "drop", "hq", &id, "--data"]).arg(gateway.data()).output();
     let again = again.unwrap();

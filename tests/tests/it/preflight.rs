@@ -1,4 +1,4 @@
-//! `sources test`, and sources that connect over TLS.
+//! Tests of the `sources test` command, and of sources that connect over TLS.
 
 use std::process::Command;
 
@@ -11,7 +11,8 @@ use crate::{GATEWAY, command, mqsc};
 
 const PASSWORD: &str = "hush-hush";
 
-/// Starts a queue manager that has a user for the gateway, certificates, and no other preparation.
+/// Starts a queue manager with certificates and a user for the gateway, but none of the objects that the
+/// gateway needs.
 fn queue_manager() -> Service {
     let config = "[queue_manager]\nname = 'HQ'\ndev_objects = false\ntls = true\n[gateway]\nname = 'GATEHQ'\n\
                   [tls]\ncert_file = 'server.pem'\nkey_file = 'server.key'\nclient_ca_file = 'ca.pem'\n";
@@ -24,7 +25,8 @@ fn queue_manager() -> Service {
     hq
 }
 
-/// Prepares a gateway whose source has these keys, in which `HQ/` stands for the queue manager's folder.
+/// Prepares a gateway whose source has the configuration `keys`. In them, `HQ/` is replaced by the queue
+/// manager's folder.
 fn gateway(hq: &Service, keys: &str) -> Service {
     let config = format!(
         "[gateway]\nlocal = false\naliases = ['WEST']\n[devices]\nmay_put = ['APP.IN']\n\
@@ -33,7 +35,7 @@ fn gateway(hq: &Service, keys: &str) -> Service {
     Service::prepare(GATEWAY).with_config(&config.replace("HQ/", &format!("{}/", hq.folder().display())))
 }
 
-/// Returns the checks that did not pass.
+/// Runs `sources test`, and returns the checks that did not pass.
 fn findings(gateway: &Service, more: &[&str]) -> Vec<Value> {
     let output = command(
         gateway,

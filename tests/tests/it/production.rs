@@ -1,4 +1,5 @@
-//! What a deployment relies on: the production configuration, systemd's protocol, monitoring and retirement.
+//! Features that a production deployment relies on: the generated configuration, systemd notifications,
+//! monitoring, and the retirement of unseen devices.
 
 use std::collections::BTreeSet;
 use std::os::unix::net::UnixDatagram;
@@ -69,7 +70,7 @@ fn the_production_configuration_delivers_over_tls_and_refuses_the_rest() {
     .stdout;
     assert!(delivered.contains("\"order") && delivered.contains("reading"), "{delivered}");
 
-    // The guide's commands for dead letters need no channel.
+    // The dead-letter commands in the guide work without a client channel.
     let letters = format!(
         "{password}; echo astray | $G amqsput ORDERS GATE1 {application} {tls}
          $G amqsbcg DEAD.LETTERS --wait 30 --count 1; $G re-drive --dry-run
@@ -80,7 +81,8 @@ fn the_production_configuration_delivers_over_tls_and_refuses_the_rest() {
     let letters = shell(&folder, &letters).succeeded().stdout;
     assert!(letters.contains("astray") && letters.contains("1 discarded"), "{letters}");
 
-    // An error in the file hides neither the service nor itself, and a refused enrolment leaves no token file.
+    // With an invalid configuration file, `status` still finds the service and `reload` reports the error. A
+    // refused enrolment leaves no token file.
     let output = shell(
         &folder,
         "exec 2>&1; echo misspelt = 1 >> mqe-gateway.toml; $G status > /dev/null; $G reload || true
@@ -166,7 +168,7 @@ fn frequent_restarts_do_not_postpone_retirement() {
     Device::new(DEVICE_SIM, service.devices(), "DEV1", service.folder())
         .push("DEV.QUEUE.1", &["x".to_owned()])
         .succeeded();
-    // No single run lasts as long as the limit.
+    // Each run of the service is shorter than the retirement limit.
     wait::until("the retirement", TIME, || {
         wait::pause(Duration::from_secs(1));
         service.stop().succeeded();
@@ -187,7 +189,7 @@ fn promtool_accepts_the_metrics_the_dashboard_and_the_alert_rules() {
     assert_eq!(counter("application/openmetrics-text, text/plain"), "# TYPE mqe_store_syncs counter\n");
     assert_eq!(counter("text/plain"), "# TYPE mqe_store_syncs_total counter\n");
 
-    // As recording rules, the dashboard's queries are parsed.
+    // Wrap the dashboard's queries in recording rules, so that promtool parses them.
     let dashboard: Value =
         serde_json::from_slice(&std::fs::read(monitoring_file("dashboard.json")).unwrap()).unwrap();
     let targets =
@@ -226,7 +228,7 @@ fn every_metric_of_the_dashboard_and_the_alert_rules_exists() {
         .map(|name| std::fs::read_to_string(monitoring_file(name)).unwrap())
         .concat();
     let words = files.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-    // The tests of high availability read the metrics that only a node has.
+    // These metrics exist only on a highly available node, and the high availability tests check them.
     let of_nodes = ["mqe_ha_active", "mqe_ha_standbys", "mqe_ha_problem"];
     let used: BTreeSet<_> =
         words.filter(|word| word.starts_with("mqe_") && !of_nodes.contains(word)).collect();

@@ -1,4 +1,5 @@
-//! `re-drive` reaches outboxes and devices in every mode, by data directory or channel, and its dry run predicts the result.
+//! `re-drive` sends dead letters to outboxes and devices in every mode, whether it connects through the data
+//! directory or a channel. Its dry run predicts the result.
 
 use std::time::Duration;
 
@@ -22,12 +23,12 @@ fn admin(service: &Service) -> Mq {
 fn add_letter(service: &Service, queue: &str, q_mgr: &str) {
     let (md, data) = as_dead_letter(Reason::Q_FULL, queue, persistent(), queue.as_bytes());
     let mut data = data.to_vec();
-    // DestQMgrName of the MQDLH.
+    // Overwrite the DestQMgrName field of the MQDLH.
     data[60..108].copy_from_slice(format!("{q_mgr:48}").as_bytes());
     admin(service).put_md(DEAD, "", md, data).unwrap();
 }
 
-/// How many letters a dry run says it would put.
+/// Returns the number of dead letters that would be put, according to the output of a dry run.
 fn predicted(output: &str) -> u64 {
     let put = output.lines().filter(|line| line.contains("would be put"));
     put.map(|line| line.split_whitespace().next().unwrap().parse::<u64>().unwrap()).sum()

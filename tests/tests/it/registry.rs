@@ -1,4 +1,4 @@
-//! Enrolment, rights, classes, limits and removal, as an operator has them. `pNN` are cases from the field.
+//! The device registry from an operator's point of view: enrolment, permissions, classes, limits and removal.
 
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
@@ -44,7 +44,7 @@ fn pulled(service: &Service, name: &str, count: usize) -> Vec<String> {
     device(service, name).pull(count).iter().map(|got| got["payload"].as_str().unwrap().to_owned()).collect()
 }
 
-/// Whether the device gets in with the token in this file.
+/// Returns whether the device can log in with the token in `file`.
 #[track_caller]
 fn gets_in(service: &Service, name: &str, file: &str) -> bool {
     let file = service.folder().join(file).display().to_string();
@@ -65,7 +65,7 @@ fn gather(app: &mut Mq, queue: &str, count: usize) -> Vec<Got> {
     all
 }
 
-/// Reason and destination of so many dead letters, sorted.
+/// Waits for `count` dead letters, and returns their reasons and destinations, sorted.
 #[track_caller]
 fn letters(app: &mut Mq, count: usize) -> Vec<String> {
     let headers = gather(app, "DEV.DEAD.LETTER.QUEUE", count).into_iter().map(|got| dead_letter(&got).0);
@@ -174,7 +174,8 @@ fn acceptance_11_a_device_with_messages_is_removed_in_each_mode() {
     let mut app = self::app(&service);
     app.put_one("ORDERS%DEV2", "GATE1", "late").unwrap();
     assert_eq!(letters(&mut app, 2), ["2051 ORDERS%DEV2", "2052 ORDERS%DEV3"]);
-    // It may be told that it is removed before it has hung up.
+    // The exit status is not checked, because the device may be notified of its removal before it
+    // disconnects.
     assert!(device(&service, "DEV2").start_pull(&["--max", "1"]).wait(TIME).stdout.contains("ORDERS"));
     wait::until("the end of the drain", TIME, || service.device("DEV2").is_none().then_some(()));
     let area = &service.status()["area"];
@@ -194,7 +195,7 @@ fn a_message_to_a_class_reaches_each_member_from_either_kind_of_source() {
     for words in ["add PUMP1", "add PUMP2", "add PUMP3", "add DEV1", "disable PUMP3 --intake refuse"] {
         devices(&service, words);
     }
-    // Long enough for a file of its own, which the copies share.
+    // Long enough to be stored in a body file, which the copies share.
     let long = "x".repeat(1_100_000);
     for (mut app, text) in [(app(&hq), "short"), (app(&service), long.as_str())] {
         devices(&service, "pause PUMP2");
@@ -246,7 +247,8 @@ fn p49_p51_the_sender_hears_of_what_is_refused_displaced_too_old_and_delivered()
     put(&mut app, 8, "B1");
     service.wait_until_handed_over();
     assert_eq!([pulled(&service, "DEV1", 2), pulled(&service, "PUMP1", 2)], [["1", "2"], ["6", "7"]]);
-    // A GET ends what has expired without waiting for the sweep; until then each RESUME gives it back.
+    // A GET deletes expired messages without waiting for the periodic sweep. Until the message expires, each
+    // RESUME makes it available again.
     let mut brief = Frames::connect(service.devices(), "B1", Incarnation(0), SessionId(0));
     wait::until("the age limit", TIME, || {
         brief = brief.again(service.devices(), "B1");
@@ -278,7 +280,7 @@ fn p65_devices_that_stay_away_are_retired_by_a_filter_after_a_dry_run() {
     assert_eq!(service.status()["area"]["devices"], 1);
 }
 
-/// Devices `PUMP<n>` are listed, and no others let in.
+/// Returns a configuration that lists the devices `PUMP<n>` and admits no others.
 fn listing(pumps: std::ops::Range<u32>, more: &str) -> String {
     let names: Vec<_> = pumps.map(|number| format!("PUMP{number}")).collect();
     format!("[devices]\nonboarding = 'listed'\nlisted = {names:?}\n{more}\n")

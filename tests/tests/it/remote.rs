@@ -1,5 +1,6 @@
-//! A gateway whose transmission queue is another queue manager's: the article's case, replies and tokens, reports, the park
-//! area, what the administrator of that queue manager defines, stops and starts, and a queue manager that goes away.
+//! A gateway whose transmission queue is on a remote queue manager. Covers requests, replies and reply
+//! tokens, reports, the park area, the sync queue, stopping and starting sources, and outages of the queue
+//! manager.
 
 use std::time::Duration;
 
@@ -132,7 +133,8 @@ fn messages_for_an_unknown_device_are_parked_until_it_is_let_in() {
     assert_eq!(gateway.source("remote")["parked"], 3);
 }
 
-/// Growing waits, the listener stops, the message is still on the transmission queue.
+/// The `compat` rule retries with increasing delays and then stops the source, leaving the message on the
+/// transmission queue.
 #[test]
 fn acceptance_04_compat_waits_and_stops_and_an_operator_starts_it_again() {
     let rule = "[gateway]\nundelivered = \"compat\"\nundelivered_data = \"first=1 max=1 tries=3\"\n";
@@ -161,7 +163,7 @@ fn a_source_that_runs_is_not_disturbed_by_being_started_once_more() {
     let since = || kinds.map(|kind| gateway.source(kind)["since_ms"].as_u64());
     let before = since();
     tool(&gateway, &["sources", "start", "hq"]);
-    // Whatever it does about that it has done when these are through.
+    // Once a message has passed in each direction, any effect of the start command must be visible.
     app(&hq).put_one("ORDERS%DEV00001", "GATE1", "down").unwrap();
     assert_eq!(device(&gateway, "DEV00001").pull(1)[0]["payload"], "down");
     device(&gateway, "DEV00001").push("DEV.QUEUE.1", &line("up"));
@@ -169,7 +171,8 @@ fn a_source_that_runs_is_not_disturbed_by_being_started_once_more() {
     assert_eq!(since(), before);
 }
 
-/// It has expired, and nobody else's message comes.
+/// The source returns to RUNNING when the message that it is retrying expires, even though no other message
+/// arrives.
 #[test]
 fn a_message_that_waited_for_its_next_try_and_is_there_no_more_is_not_waited_for() {
     let rule = "[gateway]\nundelivered = \"compat\"\nundelivered_data = \"first=1 max=1 tries=1000\"\n";
@@ -210,7 +213,7 @@ fn a_queue_manager_that_goes_away_is_found_again_and_a_standby_of_another_identi
     wait::until("the put", TIME, || (hq.depth("DEV.QUEUE.1") == 1).then_some(()));
     app(&hq).put_one("ORDERS%DEV00001", "GATE1", "again").unwrap();
     assert_eq!(device(&gateway, "DEV00001").pull(1)[0]["payload"], "again");
-    // The same address, and another queue manager behind it.
+    // Start a different queue manager at the same address.
     hq.kill();
     std::fs::remove_dir_all(hq.data()).unwrap();
     hq.restart();
@@ -224,7 +227,8 @@ fn a_queue_manager_that_goes_away_is_found_again_and_a_standby_of_another_identi
     assert_eq!(device(&gateway, "DEV00001").pull(1)[0]["payload"], "with the new one");
 }
 
-/// exactly-once.md#sources: a foreign or wrong sync message stops just this source; a cleared one is written anew.
+/// A sync message that was cleared is written again, and each gateway's store has its own
+/// (exactly-once.md#sources).
 #[test]
 fn a_sync_queue_that_was_cleared_or_is_somebody_elses() {
     let (hq, mut gateway) = pair("", "");
@@ -238,17 +242,19 @@ fn a_sync_queue_that_was_cleared_or_is_somebody_elses() {
     gateway.wait_until_source("remote", "RUNNING");
     app.put_one("ORDERS%DEV00001", "GATE1", "two").unwrap();
     assert_eq!(device(&gateway, "DEV00001").pull(1)[0]["payload"], "two");
-    // Cleared under its feet: the next batch finds it gone, and begins anew.
+    // Clear the queue while the source is running. The next batch finds the sync message missing and writes a
+    // new one.
     app.drain("MQE.SYNCQ");
     app.put_one("ORDERS%DEV00001", "GATE1", "three").unwrap();
     assert_eq!(device(&gateway, "DEV00001").pull(1)[0]["payload"], "three");
-    // Two gateways on one transmission queue: the second one waits.
+    // A second gateway on the same transmission queue has to wait.
     let mut second = remote::gateway(GATEWAY, &hq, "", "");
     second.restart();
     second.wait_until_source("remote", "RETRYING");
     let reason = second.source("remote")["reason"].as_str().unwrap().to_owned();
     assert!(reason.contains("2042"), "{reason}");
-    // And takes over when the first one is gone: its store has a sync message of its own.
+    // The second gateway takes over when the first is killed, using a separate sync message for its own
+    // store.
     gateway.kill();
     app.put_one("ORDERS%DEV00002", "GATE1", "four").unwrap();
     assert_eq!(device(&second, "DEV00002").pull(1)[0]["payload"], "four");

@@ -1,4 +1,5 @@
-//! The service keeps delivering when its log, its file descriptors or the system clock fail it, and `status` reports that.
+//! The service keeps delivering when its log is unwritable, its file descriptors run out or the system clock
+//! jumps, and `status` reports the problem.
 
 use std::net::TcpStream;
 use std::process::Command;
@@ -28,7 +29,8 @@ fn device(service: &Service, name: &str) -> Device {
     Device::new(DEVICE_SIM, service.devices(), name, service.folder())
 }
 
-/// Puts this many messages for a device that holds one, so that all but the first are logged as undelivered.
+/// Puts `count` messages for a device with capacity for one, so that all but the first are logged as
+/// undelivered.
 fn overfill(service: &Service, app: &mut Mq, count: usize) {
     let handle = app.open("ORDERS%DEV1", "GATE1", OpenOptions::OUTPUT).unwrap();
     for _ in 0..count {
@@ -160,7 +162,7 @@ fn a_jump_of_the_system_clock_expires_nothing_until_it_is_accepted() {
     assert!(tool(&service, &["accept-clock"]).contains("accepted the system clock jump"));
     wait::until("expiry", TIME, || (service.device("DEV2")?["waiting"] == 0).then_some(()));
 
-    // A restart cannot tell a jump from an outage, but logs the gap.
+    // A restart cannot distinguish a clock jump from an outage, so it only logs the gap.
     drop(app);
     service.stop();
     set_clock("+60d");

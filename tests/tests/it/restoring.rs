@@ -1,4 +1,5 @@
-//! Generations of backups, the record of the last one, and what a restore predicts, warns of and replays.
+//! Backup generations, the record of the last backup, and the dry runs, warnings and audit replay of a
+//! restore.
 
 use std::fs;
 
@@ -49,7 +50,7 @@ fn generations_outlive_later_backups_and_share_their_files() {
         "3\nbackup/generations/mine\n"
     );
 
-    // A failed backup does not count, and a restart forgets nothing.
+    // A failed backup does not update the time of the last backup, and that time survives a restart.
     assert!(!shell(service.folder(), "$G store backup backup --data data").status.success());
     service.kill();
     service.restart();
@@ -173,14 +174,14 @@ fn decisions_survive_repeated_restores_of_any_generation() {
         assert!(output.contains(part), "{part}: {output}");
     }
     assert!(!output.contains("WARNING"), "{output}");
-    // No service has applied that replay, and the next backup is older.
+    // Restore an older backup before any service has started and applied the previous replay.
     let output = run(&service, "mv data 2; $G store restore first --data data --replay 2");
     assert!(output.contains("WARNING: a newer backup exists"), "{output}");
     service.restart();
     assert_eq!((states(&service), service.problems()), (before.clone(), String::new()));
     service.stop();
 
-    // The same if the replay was a command of its own.
+    // The operator's changes also survive if the replay was run as a separate command.
     run(
         &service,
         "rm -r data; $G store restore first --data 3; $G store replay 1 --since 2020-01-01T00:00:00Z --data 3

@@ -1,4 +1,5 @@
-//! Messages are neither misrouted nor given up because of a temporary refusal, and those that cannot move show in `status`.
+//! A temporary refusal never causes a message to be misrouted or abandoned, and `status` shows the messages
+//! that are blocked.
 
 use std::time::Duration;
 
@@ -36,7 +37,7 @@ fn device(service: &Service, name: &str) -> Device {
     Device::new(DEVICE_SIM, service.devices(), name, service.folder())
 }
 
-/// The response to the first put of a new device.
+/// Connects a new device, sends its first put, and returns the outcome.
 fn first_put(service: &Service, device: &str, q_mgr: &str) -> PutOutcome {
     let mut frames = Frames::resume(service.devices(), Hello::new(device.parse().unwrap()), Vec::new());
     let message = DeviceMessage::new(QName::new("DEV.QUEUE.1").unwrap(), "put".into());
@@ -54,7 +55,7 @@ fn first_put(service: &Service, device: &str, q_mgr: &str) -> PutOutcome {
     }
 }
 
-/// A queue manager named QM1, as the gateway's embedded one is by default.
+/// Starts a queue manager named QM1, which is also the default name of the gateway's embedded queue manager.
 fn namesake() -> Service {
     let service =
         started(Service::prepare(GATEWAY).named("QM1", "OTHER").with_config("[gateway]\nname = \"OTHER\""));

@@ -1,4 +1,4 @@
-//! Whole sessions of runmqsc: against a service, a stopped queue manager, and nothing at all.
+//! Complete `runmqsc` sessions against a running service, a stopped queue manager, and a missing one.
 
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
@@ -100,7 +100,7 @@ fn a_whole_session() {
     assert_eq!(quiet.status.code(), Some(0));
 }
 
-/// The same words over MQ, through the command server: the same session.
+/// Sending the same script over a client channel to the command server gives the same output.
 #[test]
 fn a_whole_session_through_the_command_server() {
     let service = Service::start(GATEWAY);
@@ -117,7 +117,7 @@ fn a_whole_session_through_the_command_server() {
     assert_eq!((output.status.code(), output.stderr.len()), (Some(10), 0));
     let other = client(&["-w", "5", "OTHER"], "dis qmgr\n");
     assert_eq!(other.status.code(), Some(20), "{}", text(&other));
-    // Where nobody answers, it says so.
+    // With the command server stopped, `runmqsc` reports that it got no response.
     assert_eq!(client(&["-e"], "stop cmdserv\n").status.code(), Some(0));
     let silent = client(&["-w", "1"], "dis qmgr\n");
     let said = String::from_utf8_lossy(&silent.stderr).into_owned();
@@ -167,7 +167,7 @@ fn what_cannot_run_says_why_with_status_20() {
     refused(&runmqsc(&service, &["-f", "not-there.mqsc"], ""), "cannot read not-there.mqsc");
 }
 
-/// An object of every kind that can be defined, with values that need care.
+/// Definitions of every object type, with values that are tricky to quote or format.
 const EVERY_KIND: &str = "DEFINE QLOCAL(K.L) DESCR('it''s + one - and ; (two)') TRIGGER NOSHARE MAXDEPTH(7)
 DEFINE QMODEL(K.M) DEFTYPE(PERMDYN)
 DEFINE QALIAS('k.lower') TARGET(K.L)
@@ -244,7 +244,7 @@ fn a_dump_makes_the_same_objects_again() {
 
 #[test]
 fn at_a_terminal_lines_are_typed_ahead_recalled_and_edited() {
-    // The alarm ends a session that has lost its `end`.
+    // The alarm kills the session if the `end` command gets lost.
     const TERMINAL: &str = "import pty, signal, sys; signal.alarm(60); pty.spawn(sys.argv[1:])";
     const UP: &str = "\x1b[A";
     const LEFT: &str = "\x1b[D";

@@ -1,4 +1,5 @@
-//! Runs `gateway/examples/scale-out`: three gateways that serve one queue manager, and a region that changes its gateway.
+//! Runs `gateway/examples/scale-out`: three gateways serve one queue manager, and a region moves from one
+//! gateway to another.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use integration_tests::wait;
 use crate::{GATEWAY, tool};
 
 const TIME: Duration = Duration::from_secs(90);
-/// Each with the index of its first gateway.
+/// The regions, each with the index of the gateway that serves it initially.
 const REGIONS: [(&str, usize); 4] = [("NORTH", 1), ("EAST", 1), ("SOUTH", 2), ("WEST", 3)];
 const READINGS: &str = "METER.READINGS";
 const EACH: u64 = 5;
@@ -48,7 +49,7 @@ fn devices_of(region: &str) -> [String; 2] {
     [1, 2].map(|number| format!("DEV.{region}{number}"))
 }
 
-/// An application puts the round's messages for every device.
+/// Puts one round of messages for every device, as an application would.
 fn put_round(hq: &Service, round: u64, ledger: &Ledger) {
     let mut app = Mq::connect(&hq.connect_options("DEV.ADMIN.SVRCONN")).unwrap();
     for number in round * EACH + 1..=(round + 1) * EACH {
@@ -84,7 +85,8 @@ fn three_gateways_serve_one_queue_manager_and_a_region_moves_between_them() {
     };
     visit(2, &|| put_round(hq, 0, &ledger));
 
-    // One device of EAST moves while it is offline with a backlog, and the other while it is at work.
+    // One device of EAST moves while it is offline with a backlog, and the other while it is exchanging
+    // messages.
     put_round(hq, 1, &ledger);
     wait::until("the backlog", TIME, || (one.device("DEV.EAST1")?["waiting"] == EACH).then_some(()));
     tool(one, &["devices", "move", "DEV.EAST1", "--to", "GATE3"]);

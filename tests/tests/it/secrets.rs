@@ -38,7 +38,7 @@ fn no_output_shows_a_secret() {
     outputs.push(format!("{:?}", Hello { token: "hush".into(), ..Hello::new("D".parse().unwrap()) }));
     outputs.push(format!("{:?}", mqe_exits::ExitConfig::new("mine").with_data("hush")));
 
-    // Whoever may display a channel sees the data of its exits.
+    // Exit data is visible to anyone who may display the channel.
     let displayed = service.mqsc("DISPLAY QMGR ALL") + &tool(&service, &["dmpmqcfg"]);
     assert!(displayed.contains("SCYDATA('sesame')") && !displayed.contains("hush"), "{displayed}");
     outputs.push(service.stop().stderr);

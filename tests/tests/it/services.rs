@@ -1,5 +1,5 @@
-//! SERVICE objects where the configuration allows them: a trigger monitor that comes and goes with the queue manager, one that is
-//! stopped by its own command, one that ends by itself. And a trigger message for a channel.
+//! SERVICE objects, when the configuration enables them: a trigger monitor that starts and stops with the
+//! queue manager, a program with a stop command, and one that exits on its own.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::{GATEWAY, mqsc};
 
 const TIME: Duration = Duration::from_secs(30);
 
-/// The process of a service that runs.
+/// Returns the process id of a SERVICE object, or `None` if it is not running.
 fn process(service: &Service, name: &str) -> Option<u32> {
     let file = service.folder().join("status.mqsc");
     std::fs::write(&file, format!("DISPLAY SVSTATUS({name}) STATUS PID\n")).unwrap();
@@ -66,11 +66,11 @@ fn programs_of_services_start_and_stop_with_the_queue_manager_and_by_command() {
     let log = std::fs::read_to_string(service.data().join("monitor.log")).unwrap();
     assert_eq!(log.matches("waiting for trigger messages").count(), 2, "{log}");
 
-    // One that cannot start says why, and is not shown as running.
+    // A service that cannot start logs the reason, and is not shown as running.
     mqsc(&service, "DEFINE SERVICE(GONE) SERVTYPE(SERVER) STARTCMD('/no/such/program')\nSTART SERVICE(GONE)");
     wait::until("why it does not start", TIME, || service.log().contains("/no/such/program").then_some(()));
     assert!(process(&service, "GONE").is_none());
     assert!(mqsc(&service, "DISPLAY QMSTATUS CHINIT").contains("CHINIT(RUNNING)"));
-    // A kill would leave the monitor behind.
+    // Stop gracefully, because a kill would orphan the monitor.
     service.stop();
 }

@@ -1,4 +1,4 @@
-//! What `device-sim` reports, and that standard error cannot stop it.
+//! The reports of `device-sim`, and its resilience to an unwritable standard error.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};

@@ -1,4 +1,5 @@
-//! What saves round trips to a remote queue manager: pipelined gets and the outbox's asynchronous puts.
+//! Optimisations that save round trips to a remote queue manager: pipelined gets, and the outbox's
+//! asynchronous puts.
 
 use std::time::Duration;
 

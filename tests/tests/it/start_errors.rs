@@ -1,4 +1,5 @@
-//! Starts that cannot be: one clear line that says what to do, exit status 1 for what failed and 2 for wrong usage.
+//! Startup errors. Each prints one line that explains what to do. The exit status is 1 for a failure and 2
+//! for a usage error.
 
 use std::fs;
 use std::net::TcpListener;
@@ -15,12 +16,13 @@ use crate::GATEWAY;
 fn run(folder: &Path, args: &[&str]) -> Finished {
     let mut command = Command::new(GATEWAY);
     command.args(args).current_dir(folder);
-    // A log of its own for each, so that what it said is what is read.
+    // Give each run its own log file, so that the test reads only that run's output.
     let name = format!("run-{}", fs::read_dir(folder).unwrap().count());
     Process::run(&name, command, folder, STOP)
 }
 
-/// The start fails with this status; its last line, the one for the person who started it, has all these parts.
+/// Asserts that the start failed with `status`, and printed exactly one error line, which contains all of
+/// `parts`.
 #[track_caller]
 fn refused(ended: &Finished, status: i32, parts: &[&str]) {
     assert_eq!(ended.status.code(), Some(status), "{}", ended.stderr);
@@ -42,7 +44,7 @@ fn a_second_process_on_the_same_data() {
     let args = [&["run", "--data", data.to_str().unwrap()][..], &addresses].concat();
     let ended = run(service.folder(), &args);
     refused(&ended, 1, &[data.to_str().unwrap(), "another"]);
-    // The first one does not notice.
+    // The first process is unaffected.
     assert_eq!(service.get("/readyz").0, 200);
 }
 
@@ -87,7 +89,7 @@ fn a_configuration_that_cannot_be_read() {
     refused(&run(folder.path(), &["run", "--config", "missing.toml"]), 1, &["missing.toml"]);
 }
 
-/// `check` finds the same.
+/// Asserts that `check` failed with an error that contains all of `parts`.
 #[track_caller]
 fn refused_by_check(ended: &Finished, parts: &[&str]) {
     assert_eq!(ended.status.code(), Some(1), "{}", ended.stderr);

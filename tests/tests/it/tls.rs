@@ -15,7 +15,7 @@ use crate::GATEWAY;
 
 const TIME: Duration = Duration::from_secs(120);
 
-/// Starts a service with TLS on both listeners. `more` continues its `[devices]` section.
+/// Starts a service with TLS on the MQ and device listeners. `more` is appended to its `[devices]` section.
 fn secured(pki: &Pki, more: &str) -> Service {
     let config = format!("{}[queue_manager]\ntls = true\n[devices]\ntls = true\n{more}\n", pki.section());
     let mut service = Service::prepare(GATEWAY).with_config(&config);

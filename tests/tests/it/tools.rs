@@ -1,5 +1,5 @@
-//! The tools of a queue manager's administrator as programs: amqsbcg shows messages of a real service and leaves them,
-//! dspmq says how services are that run, were stopped and were killed, and links are the commands that they are called.
+//! The administration tools, run as programs: `amqsbcg` browses messages without removing them, `dspmq` shows
+//! running, stopped and killed services, and a link runs the command that it is named after.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -23,7 +23,8 @@ fn app(service: &Service) -> Mq {
     Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap()
 }
 
-/// A program of the gateway's, as an application on this machine is set up.
+/// Builds a command for `program` in the environment of a local application: `MQSERVER` is set and `MQE_DATA`
+/// is not.
 fn command(program: &Path, service: &Service, args: &[&str]) -> Command {
     let mut command = Command::new(program);
     command.args(args).current_dir(service.folder()).env("MQSERVER", service.server("DEV.APP.SVRCONN"));
@@ -35,7 +36,7 @@ fn output(service: &Service, args: &[&str]) -> Output {
     command(Path::new(GATEWAY), service, args).output().unwrap()
 }
 
-/// What a tool prints that must succeed.
+/// Runs a tool that must succeed with an empty stderr, and returns its stdout.
 #[track_caller]
 fn print(service: &Service, args: &[&str]) -> String {
     let output = output(service, args);
@@ -44,13 +45,14 @@ fn print(service: &Service, args: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Each line as an object.
+/// Runs a tool and parses each line of its output as JSON.
 #[track_caller]
 fn objects(service: &Service, args: &[&str]) -> Vec<Value> {
     print(service, args).lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-/// The text without what is not the same twice: ids that the queue manager gave, who put it, and the digits of when.
+/// Masks the values that differ between runs: generated ids, the user's identity, and the digits of dates and
+/// times.
 fn lasting(text: &str) -> String {
     let line = |line: &str| {
         let Some((field, value)) = line.split_once(" : ") else { return line.to_owned() };
@@ -171,7 +173,7 @@ fn a_dead_letter_says_why_and_where_it_was_to_go() {
     assert_eq!(service.depth(DEAD), 1);
 }
 
-/// A message as a JMS client sends it.
+/// Returns a message in the form that a JMS client sends.
 fn jms() -> (Mqmd, Bytes) {
     let folders = [
         "<mcd><Msd>jms_text</Msd></mcd>",
@@ -229,7 +231,7 @@ fn properties_are_shown_folder_by_folder() {
 #[test]
 fn a_broken_header_is_said_and_shown_as_data() {
     let service = Service::start(GATEWAY);
-    // With a descriptor of version 1 the queue manager does not look at it.
+    // With a version 1 descriptor, the queue manager does not validate the header.
     let md = Mqmd { format: FormatName::DEAD_LETTER_HEADER, ..persistent() };
     app(&service).put_md("DEV.QUEUE.1", "", md, "no dead letter").unwrap();
     let text = print(&service, &["amqsbcg", "DEV.QUEUE.1"]);
@@ -251,7 +253,7 @@ fn what_is_browsed_stays_and_as_much_is_shown_as_is_wanted() {
         app.put_one("DEV.QUEUE.1", "", data).unwrap();
     }
     let text = print(&service, &["amqsbcg", "DEV.QUEUE.1"]);
-    // Nothing is cut: the last line of the long one.
+    // The data is not truncated, so the last line of the long message is printed.
     assert!(text.contains("\n    002DC6B0:  "), "{}", text.len());
     assert_eq!(text.lines().filter(|line| line.contains(":  ")).count(), 1 + 3_000_000 / 16 + 1);
     let count = |args: &[&str]| {
@@ -309,14 +311,15 @@ fn who_waits_sees_what_comes() {
     assert!(unknown.status.code() == Some(1) && why.contains("2085 (MQRC_UNKNOWN_OBJECT_NAME)"), "{why}");
 }
 
-/// For programs that a test keeps: those do not have the environment's MQSERVER.
+/// Builds a command that connects with `--connect`, because `Process` removes `MQSERVER` from the
+/// environment.
 fn with_server(service: &Service, args: &[&str]) -> Command {
     let mut command = Command::new(GATEWAY);
     command.args(args).args(["--connect", &service.server("DEV.APP.SVRCONN")]);
     command
 }
 
-/// The line of a queue manager, its status from column 59 on.
+/// Returns the `dspmq` line for a queue manager, with the status starting in column 59.
 fn line(name: &str, status: &str) -> String {
     format!("{:58}STATUS({status})\n", format!("QMNAME({name})"))
 }
@@ -347,7 +350,7 @@ fn dspmq_of_services_that_run_were_stopped_and_were_killed() {
     assert_eq!(tool(&service, &["dspmq"]), line("QM1", "Running"));
     service.kill();
     assert_eq!(tool(&service, &["dspmq"]), line("QM1", "Ended unexpectedly"));
-    // It was only looked at.
+    // `dspmq` only reads the data directory, so the service can still start.
     service.restart();
     assert_eq!(tool(&service, &["dspmq"]), line("QM1", "Running"));
 }
@@ -355,7 +358,8 @@ fn dspmq_of_services_that_run_were_stopped_and_were_killed() {
 #[test]
 fn dspmq_of_a_service_that_is_asked_to_end_and_to_end_at_once() {
     let mut service = Service::start(GATEWAY);
-    // The unit of work of one who does not listen holds it up until the grace period is over.
+    // An application that ignores the quiesce and has an open unit of work delays the shutdown until the
+    // grace period expires.
     let mut app = app(&service);
     app.put_one("DEV.QUEUE.1", "", "got and not committed").unwrap();
     let handle = app.open("DEV.QUEUE.1", "", OpenOptions::INPUT_SHARED).unwrap();
@@ -380,7 +384,7 @@ fn dspmq_looks_at_the_data_directories_below() {
     let mut other = Service::prepare(GATEWAY).with_data(folder.path().join("a"));
     other.restart();
     other.stop();
-    // What an earlier version left says no name: it is in the store.
+    // A data directory of an earlier release has no such file, so the name must be read from the store.
     std::fs::remove_file(folder.path().join("a/endpoints.json")).unwrap();
     std::fs::create_dir(folder.path().join("none")).unwrap();
     let mut command = Command::new(GATEWAY);

@@ -1,5 +1,6 @@
-//! The trigger monitor as a program: what it starts and with which arguments, what it cannot start, and what becomes of both when
-//! it is killed. The trigger messages are put by the tests, so that they can be wrong.
+//! The trigger monitor as a program: the programs that it starts and their arguments, programs that cannot be
+//! started, and its behaviour when it or the queue manager stops. The tests put the trigger messages
+//! themselves, so that they can include invalid ones.
 
 use std::path::Path;
 use std::process::Command;
@@ -23,10 +24,10 @@ pub(crate) fn admin(service: &Service) -> Mq {
     Mq::connect(&service.connect_options("DEV.ADMIN.SVRCONN")).unwrap()
 }
 
-/// A monitor that waits already.
+/// Starts a trigger monitor, and returns once it is waiting for trigger messages.
 #[track_caller]
 pub(crate) fn monitor(service: &Service, name: &str, args: &[&str]) -> Process {
-    // Its programs print to where it prints.
+    // Discard stdout, which the triggered programs inherit.
     let mut command = Command::new("/bin/sh");
     command
         .args(["-c", "exec \"$0\" runmqtrm \"$@\" > /dev/null", GATEWAY])
@@ -58,7 +59,7 @@ pub(crate) fn put_trigger(app: &mut Mq, message: &Mqtm) {
     app.put_md(INITQ, "", md, data).unwrap();
 }
 
-/// An executable script in the service's folder.
+/// Writes an executable script to the service's folder, and returns its path.
 pub(crate) fn script(service: &Service, name: &str, text: &str) -> String {
     use std::os::unix::fs::PermissionsExt;
     let file = service.folder().join(name);
@@ -76,7 +77,8 @@ pub(crate) fn lines(file: &Path, count: usize) -> Vec<String> {
     })
 }
 
-/// The program finds queue and queue manager where MQTMC2 has them, and gets its messages with a tool.
+/// The triggered program reads the queue and queue manager names from its MQTMC2 argument, and gets its
+/// messages with `amqsget`.
 #[test]
 fn a_program_reads_its_messages_by_the_trigger_message_that_it_was_given() {
     let service = Service::start(GATEWAY);
@@ -144,7 +146,7 @@ fn what_cannot_be_started_is_a_dead_letter_and_ends_nothing() {
     });
     assert!(monitor.log().contains("--shell"), "{}", monitor.log());
 
-    // Without a dead-letter queue that takes it, there is one warning, and it goes on.
+    // If the dead-letter queue refuses the trigger message, the monitor logs a warning and continues.
     let mqsc = service.folder().join("inhibit.mqsc");
     std::fs::write(&mqsc, format!("ALTER QLOCAL({DEAD}) PUT(DISABLED)\n")).unwrap();
     crate::tool(&service, &["runmqsc", "-f", &mqsc.display().to_string()]);
@@ -155,7 +157,8 @@ fn what_cannot_be_started_is_a_dead_letter_and_ends_nothing() {
     assert_eq!(service.depth(DEAD), 0);
 }
 
-/// A program that hangs has its place, one that forks gives it back, and one that prints without end costs no memory.
+/// A program that hangs keeps its slot, one that forks releases it, and one with very large output does not
+/// increase the monitor's memory.
 #[test]
 fn programs_that_hang_fork_and_print_without_end() {
     let mut service = Service::start(GATEWAY);
@@ -163,11 +166,11 @@ fn programs_that_hang_fork_and_print_without_end() {
     let monitor = monitor(&service, "monitor", &["--shell", "--programs", "3"]);
     let pipe = service.folder().join("pipe");
     rustix::fs::mkfifoat(rustix::fs::CWD, &pipe, rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR).unwrap();
-    // Nobody writes to the pipe: it hangs until somebody does.
+    // This program blocks on the pipe until the test opens it for writing.
     put_trigger(&mut app, &trigger("echo hangs >> log; cat pipe; echo", ">> hung"));
     put_trigger(&mut app, &trigger("head -c 1000000000 /dev/zero ; echo printed >> log; true", ""));
     for _ in 0..4 {
-        // Each leaves a process that waits for the pipe too.
+        // Each of these leaves a background process that also blocks on the pipe.
         put_trigger(&mut app, &trigger("sh -c 'echo forks >> log; cat pipe'", "> /dev/null &"));
     }
     put_trigger(&mut app, &trigger("echo last >> log; true", ""));
@@ -181,7 +184,7 @@ fn programs_that_hang_fork_and_print_without_end() {
         !service.folder().join("hung").exists()
             || std::fs::read(service.folder().join("hung")).unwrap().is_empty()
     );
-    // It ends although a program hangs, and those that run go on: they end when the pipe is opened.
+    // The monitor exits even though a program hangs. The programs keep running until the pipe is opened.
     monitor.terminate();
     assert_eq!(monitor.wait(TIME).status.code(), Some(0));
     drop(std::fs::OpenOptions::new().write(true).open(&pipe).unwrap());
@@ -190,8 +193,8 @@ fn programs_that_hang_fork_and_print_without_end() {
     service.stop();
 }
 
-/// Two monitors on one queue: while the program of one runs, the other one starts the next. Both outlive a crash of the queue
-/// manager.
+/// Two monitors share one queue: while one runs a program, the other starts the next. Both survive a crash of
+/// the queue manager.
 #[test]
 fn monitors_share_a_queue_and_connect_again() {
     let mut service = Service::start(GATEWAY);
@@ -208,12 +211,13 @@ fn monitors_share_a_queue_and_connect_again() {
         put_trigger(&mut app, &trigger(&program, ""));
     }
     assert_eq!(lines(&service.folder().join("log"), 2), ["started"; 2]);
-    // A byte for each, and the pipe stays open: the second program may not have come to it yet.
+    // Write one byte for each program. Keep the pipe open, because the second program may not have opened it
+    // yet.
     let mut open = std::fs::OpenOptions::new().write(true).open(&pipe).unwrap();
     std::io::Write::write_all(&mut open, b"12").unwrap();
     lines(&service.folder().join("log"), 4);
 
-    // When the queue manager ends in order, so do they.
+    // The monitors exit when the queue manager shuts down gracefully.
     service.stop();
     for monitor in monitors {
         assert_eq!(monitor.wait(TIME).status.code(), Some(0));

@@ -1,5 +1,6 @@
-//! The configurations of `tests/cases/trigger`, as their `expected.md` says, with real programs: the queue manager makes trigger
-//! messages, `runmqtrm` starts what they name. Paths of programs are moved into the folder of the test.
+//! Runs the configurations in `tests/cases/trigger` with real programs, and checks the behaviour described in
+//! its `expected.md`. The queue manager generates the trigger messages, and `runmqtrm` starts the programs.
+//! Program paths are redirected into the test's folder.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use crate::{GATEWAY, mqsc};
 
 const TIME: Duration = Duration::from_secs(30);
 
-/// Applies a configuration, and says what runmqsc shows.
+/// Applies a case's MQSC script, and returns the output of `runmqsc`.
 #[track_caller]
 fn apply(service: &Service, name: &str) -> String {
     mqsc(service, &case_text(service, name))
@@ -29,7 +30,7 @@ fn case_text(service: &Service, name: &str) -> String {
     text.replace("/var/log/", &format!("{folder}/")).replace("/opt/", &format!("{folder}/opt/"))
 }
 
-/// A program in the place where the configuration wants it.
+/// Writes a script to the path that a case's configuration refers to.
 fn program(service: &Service, path: &str, text: &str) {
     std::fs::create_dir_all(service.folder().join(path).parent().unwrap()).unwrap();
     script(service, path, text);
@@ -39,7 +40,7 @@ fn put(app: &mut Mq, queue: &str, text: &str) {
     app.put_one(queue, "", text.to_owned()).unwrap();
 }
 
-/// The trigger messages that wait, for whoever monitors the queue himself.
+/// Gets and decodes the next trigger message from an open initiation queue.
 #[track_caller]
 fn trigger_message(app: &mut Mq, handle: i32) -> (Mqmd, Mqtm) {
     let got = app.get_one(handle, TIME);
@@ -49,7 +50,7 @@ fn trigger_message(app: &mut Mq, handle: i32) -> (Mqmd, Mqtm) {
     (got.md, message)
 }
 
-/// 01, 04, 07 and 08.
+/// Covers cases 01, 04, 07 and 08 in `tests/cases/trigger`.
 #[test]
 fn p35_programs_are_started_for_the_first_each_and_the_third_message() {
     let service = Service::start(GATEWAY);
@@ -73,7 +74,7 @@ fn p35_programs_are_started_for_the_first_each_and_the_third_message() {
         assert!(told.contains("No commands have a syntax error"), "{told}");
     }
 
-    // Seen by a monitor of our own: the message as it is on the initiation queue.
+    // Read the initiation queue directly, to check the trigger message itself.
     let own = app.open("SYSTEM.DEFAULT.INITIATION.QUEUE", "", OpenOptions::INPUT_SHARED).unwrap();
     put(&mut app, "PRINT.JOBS", "job 1");
     let (md, message) = trigger_message(&mut app, own);
@@ -89,7 +90,7 @@ fn p35_programs_are_started_for_the_first_each_and_the_third_message() {
     assert_eq!(texts, ["PRINT.START", "", "-v", "tray 2"]);
     app.close(own).unwrap();
 
-    // Whoever opens the initiation queue finds that there is work (C13c).
+    // Opening the initiation queue generates a trigger message for a queue that already has messages.
     let monitor = monitor(&service, "monitor", &[]);
     assert_eq!(lines(&service.folder().join("printed"), 1), ["job 1"]);
     assert_eq!(lines(&service.folder().join("printsrv"), 1), ["2 -v"]);
@@ -126,7 +127,7 @@ fn p35_programs_are_started_for_the_first_each_and_the_third_message() {
     assert_eq!(monitor.wait(TIME).status.code(), Some(0));
 }
 
-/// 05 and 06.
+/// Covers cases 05 and 06 in `tests/cases/trigger`.
 #[test]
 fn p36_with_a_shell_output_is_redirected_and_a_handler_of_dead_letters_works_in_the_background() {
     let mut service = queue_manager(GATEWAY, "QMYARD");
@@ -156,7 +157,8 @@ fn p36_with_a_shell_output_is_redirected_and_a_handler_of_dead_letters_works_in_
         monitor.wait(TIME);
     }
 
-    // Without a shell `<` cannot be honoured; that dead letter starts nothing without end.
+    // Without a shell, the `<` redirection fails. The resulting dead letter must not cause an endless trigger
+    // loop.
     let yard = monitor(&service, "yard-plain", &["-q", "YARD.INITQ"]);
     app.put_one("NO.SUCH.QUEUE", "GATE1", "lost again").unwrap();
     wait::until("a trigger message among the dead letters", TIME, || {
@@ -168,7 +170,8 @@ fn p36_with_a_shell_output_is_redirected_and_a_handler_of_dead_letters_works_in_
     assert!(yard.log().contains("--shell"), "{}", yard.log());
 }
 
-/// 09: each queue lacks one thing. The put succeeds everywhere.
+/// Covers case 09 in `tests/cases/trigger`, in which each queue fails one trigger condition. Every put
+/// succeeds nevertheless.
 #[test]
 fn what_is_not_started_is_a_dead_letter_or_no_trigger_message_at_all() {
     let service = Service::start(GATEWAY);
@@ -199,7 +202,8 @@ fn what_is_not_started_is_a_dead_letter_or_no_trigger_message_at_all() {
     };
     wait::until("a program for what is urgent", TIME, || started("UNMET.F").then_some(()));
 
-    // Discarded with a warning each, and it goes on.
+    // With the dead-letter queue inhibited, each trigger message is discarded with a warning, and the monitor
+    // continues.
     mqsc(&service, "ALTER QLOCAL(UNMET.DEAD) PUT(DISABLED)");
     for queue in 'G'..='J' {
         put(&mut app, &format!("UNMET.{queue}"), "another message");
@@ -213,7 +217,7 @@ fn what_is_not_started_is_a_dead_letter_or_no_trigger_message_at_all() {
     assert_eq!(service.depth("UNMET.DEAD"), 0);
 }
 
-/// The triggered queue, the reason, and the initiation queue.
+/// Returns the triggered queue, the reason and the initiation queue of a dead-lettered trigger message.
 fn letter(got: &mq_client::Got) -> (String, i32, String) {
     let (header, data) = dead_letter(got);
     assert_eq!((header.format, data.len()), (FormatName::TRIGGER, 684));
@@ -221,7 +225,7 @@ fn letter(got: &mq_client::Got) -> (String, i32, String) {
     (message.q_name.to_string(), header.reason.0, header.dest_q_name.to_string())
 }
 
-/// 02 and 03, with DISCINT(1) instead of 8.
+/// Covers cases 02 and 03 in `tests/cases/trigger`, with DISCINT(1) instead of DISCINT(8).
 #[test]
 fn a_channel_is_started_by_the_process_or_by_the_trigdata_of_its_transmission_queue() {
     let mill = Service::start(GATEWAY);

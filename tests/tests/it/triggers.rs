@@ -1,4 +1,5 @@
-//! Triggering from outside: `explain-trigger` of a service, and what IBM's own classes read in a trigger message.
+//! End-to-end tests of triggering: `explain-trigger` on a running service, and trigger messages as read by
+//! IBM's Java classes.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ DEFINE QLOCAL(INIT)
 DEFINE QLOCAL(JOBS) TRIGGER TRIGTYPE(EVERY) INITQ(INIT) PROCESS(PRINT) TRIGDATA('for \u{fc}') REPLACE
 ";
 
-/// A service with a queue whose process is not defined.
+/// Starts a service with a triggered queue whose process is not defined.
 fn service() -> Service {
     let mut service = Service::prepare(GATEWAY).with(&["--mqsc", "triggers.mqsc"]);
     std::fs::write(service.folder().join("triggers.mqsc"), SCRIPT).unwrap();

@@ -1,5 +1,5 @@
-//! Undelivered messages between two processes: what each end of a channel does with a message that cannot go on. Dead
-//! letters are compared with bytes that are laid out here by hand.
+//! Undeliverable messages on a channel between two processes, at both the sender and the receiver. Dead
+//! letters are compared with hand-written bytes.
 
 use std::time::Duration;
 
@@ -19,7 +19,8 @@ use crate::dead_letter_handler::tool;
 pub(crate) const DEAD: &str = "DEV.DEAD.LETTER.QUEUE";
 const TIME: Duration = Duration::from_secs(60);
 
-/// Unlike the headers that are put in front of it.
+/// Returns a descriptor whose encoding, CCSID and format differ from those of the headers that get prepended
+/// to the message.
 fn foreign() -> Mqmd {
     Mqmd {
         encoding: Encoding::BIG,
@@ -30,7 +31,7 @@ fn foreign() -> Mqmd {
     }
 }
 
-/// One that asks for reports, on DEV.QUEUE.2 of this queue manager.
+/// Returns a descriptor that requests `report`, with DEV.QUEUE.2 at `q_mgr` as the reply-to queue.
 fn asking(report: ReportOptions, q_mgr: &str) -> Mqmd {
     Mqmd {
         report,
@@ -40,7 +41,7 @@ fn asking(report: ReportOptions, q_mgr: &str) -> Mqmd {
     }
 }
 
-/// Gives the descriptor as the put has completed it.
+/// Puts a message for `queue` at QM.TWO, and returns the descriptor as filled in by the put.
 fn send(pair: &Pair, queue: &str, md: Mqmd, data: &str) -> Mqmd {
     let md = Mqmd {
         reply_to_q_mgr: if md.reply_to_q == QName::BLANK {
@@ -60,7 +61,8 @@ pub(crate) fn next(service: &Service, queue: &str) -> Got {
     app.get_one(handle, TIME)
 }
 
-/// The next dead letter is this message of [`foreign`], which a channel could not bring there.
+/// Asserts that the next dead letter is the message `sent`, with this reason and destination. The message
+/// must be based on [`foreign`].
 #[track_caller]
 fn expect_letter(service: &Service, reason: i32, (queue, q_mgr): (&str, &str), sent: &Mqmd, data: &str) {
     let got = next(service, DEAD);
@@ -71,7 +73,7 @@ fn expect_letter(service: &Service, reason: i32, (queue, q_mgr): (&str, &str), s
         &b"DLH \x01\0\0\0"[..],
         &reason.to_le_bytes(),
         format!("{queue:48}{q_mgr:48}").as_bytes(),
-        b"\x11\x01\0\0\xF4\x01\0\0OWN     ", // encoding 273, CCSID 500 and format of the data
+        b"\x11\x01\0\0\xF4\x01\0\0OWN     ", // the data's encoding (273), CCSID (500) and format
         b"\x06\0\0\0mqe-gateway                 ", // MQAT_UNIX
         when,
         data.as_bytes(),
@@ -82,7 +84,7 @@ fn expect_letter(service: &Service, reason: i32, (queue, q_mgr): (&str, &str), s
     assert_eq!(got.md, Mqmd { version: got.md.version, format, encoding, ccsid, ..sent.clone() });
 }
 
-/// The next report is that of this service on this message.
+/// Asserts that the next message on DEV.QUEUE.2 is this service's report for the message `sent`.
 #[track_caller]
 fn expect_report(service: &Service, feedback: i32, sent: &Mqmd, data: &str) {
     let (Got { md, data: got, .. }, name) = (next(service, "DEV.QUEUE.2"), service.names().0);
@@ -106,7 +108,8 @@ fn expect_report(service: &Service, feedback: i32, sent: &Mqmd, data: &str) {
     assert_eq!((md, &got[..]), (expected, data.as_bytes()));
 }
 
-/// All that was sent before has been dealt with.
+/// Sends one more message and waits for it. This shows that the channel is running and has processed all
+/// earlier messages.
 #[track_caller]
 fn goes_on(pair: &Pair) {
     pair.send("DEV.QUEUE.1", "next");
@@ -151,7 +154,7 @@ fn a_receiver_pauses_for_a_full_queue_and_gives_up_after_mrrty() {
     pair.send("DEV.QUEUE.1", "behind it");
     Pair::CHANNEL.wait_until(&pair.two, "PAUSED");
     assert_eq!(pair.two.depth("DEV.QUEUE.1"), 0);
-    // A stop does not wait for the tries, and the batch comes again.
+    // A stop does not wait for the retries to finish, and the batch is sent again.
     pair.two.mqsc("STOP CHANNEL(ONE.TWO)");
     Pair::CHANNEL.wait_until(&pair.two, "STOPPED");
     pair.two.mqsc("START CHANNEL(ONE.TWO)");
@@ -159,7 +162,8 @@ fn a_receiver_pauses_for_a_full_queue_and_gives_up_after_mrrty() {
     pair.two.mqsc("ALTER QLOCAL(FULL) MAXDEPTH(1)");
     pair.expect("DEV.QUEUE.1", &["behind it"]);
     Pair::CHANNEL.wait_until(&pair.two, "RUNNING");
-    // Longer than the sender bears silence: without signs of life it would begin again, for ever.
+    // The retry interval exceeds the sender's heartbeat timeout. Without heartbeats from the receiver, the
+    // sender would reconnect and resend forever.
     pair.run_with("HBINT(1)", "HBINT(1) MRRTY(1) MRTMR(2500)");
     let sent = send(&pair, "FULL", foreign(), "second");
     expect_letter(&pair.two, 2053, ("FULL", "QM.TWO"), &sent, "second");

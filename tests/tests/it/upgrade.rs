@@ -1,4 +1,5 @@
-//! State written by a released version opens whole. `tests/fixtures/release-0.1/README.md` describes what it holds.
+//! State written by a released version loads without loss. `tests/fixtures/release-0.1/README.md` describes
+//! the fixture's contents.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -45,7 +46,7 @@ fn prepare() -> (Service, Service) {
     (hq, gateway)
 }
 
-/// Connects a device and returns the payloads that it receives, or nothing if it is refused.
+/// Connects a device and returns the payloads that it receives, or `None` if it is refused.
 fn pull(gateway: &Service, name: &str, token: &str, count: usize) -> Option<Vec<String>> {
     let file = gateway.folder().join("token");
     fs::write(&file, format!("{token}-{name}")).unwrap();
@@ -62,7 +63,7 @@ fn pull(gateway: &Service, name: &str, token: &str, count: usize) -> Option<Vec<
 
 fn assert_whole(hq: &Service, gateway: &Service) {
     let dump = tool(gateway, &["dmpmqcfg", "-o", "1line"]);
-    // Word by word, because a later version may add attributes.
+    // Compare word by word, because a later version may add attributes.
     for line in fs::read_to_string(fixture("objects.txt")).unwrap().lines() {
         let has_all = |found: &str| line.split(' ').all(|word| found.split(' ').any(|other| other == word));
         assert!(dump.lines().any(has_all), "{line}\nis not in\n{dump}");
@@ -84,7 +85,7 @@ fn assert_whole(hq: &Service, gateway: &Service) {
     fs::write(gateway.folder().join("parked.txt"), "PARKED token-of-device-PARKED").unwrap();
     tool(gateway, &["devices", "enrol", "--file", "parked.txt"]);
     let (old, new) = ("token-of-device", "new-token-of-device");
-    // The former token is valid until the new one is used.
+    // The old token stays valid until the new one is used.
     for token in [old, new] {
         let hello =
             Hello { token: format!("{token}-ROTATED").into(), ..Hello::new("ROTATED".parse().unwrap()) };
@@ -107,7 +108,8 @@ fn assert_whole(hq: &Service, gateway: &Service) {
         assert!(payloads.is_none() || (device["waiting"] == 0 && device["in_doubt"] == 0), "{device}");
     }
 
-    // The device repeats its unanswered put before this one, and the gateway must recognize it.
+    // The device repeats its unacknowledged put before this one, and the gateway must recognize the
+    // duplicate.
     let sender = Device::new(DEVICE_SIM, gateway.devices(), "SENDER", gateway.folder());
     let tokens = fixture("tokens.txt");
     let args = ["--token-file", tokens.to_str().unwrap()];

@@ -1,5 +1,5 @@
-//! An operator watches devices and their messages with the real program: lists, reasons, removal, traces, and what the audit trail
-//! has of it.
+//! Operator commands that inspect devices and their messages: lists, diagnostics, message removal, traces,
+//! and the resulting audit entries.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -20,7 +20,7 @@ use crate::{DEVICE_SIM, GATEWAY, command, refused, tool};
 
 const TIME: Duration = Duration::from_secs(30);
 
-/// Puts so many messages, of three priorities in turn, and waits until the gateway has them.
+/// Puts `count` messages, cycling through three priorities, and waits until the gateway has stored them.
 fn put(service: &Service, queue: &str, count: i32, data: &[u8]) {
     let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
     let handle = app.open(queue, "GATE1", OpenOptions::OUTPUT).unwrap();
@@ -45,13 +45,13 @@ fn connect(service: &Service, name: &str) -> Frames {
     Frames::connect(service.devices(), name, Incarnation(0), SessionId(0))
 }
 
-/// Takes messages and confirms none.
+/// Receives up to `messages` messages without confirming them.
 fn take(device: &mut Frames, messages: u32) {
     device.send(&Frame::Get { messages, bytes: 1 << 20, wait_ms: 0 });
     while !matches!(device.receive(), Frame::End { .. }) {}
 }
 
-/// All items of a list of the API; something happens between its pages.
+/// Returns all items of a paged API list, and calls `between` between pages.
 fn pages(service: &Service, path: &str, mut between: impl FnMut()) -> Value {
     let (mut items, mut after) = (Vec::new(), String::new());
     loop {
@@ -211,7 +211,8 @@ fn what_is_in_doubt_is_removed_by_force_only_and_removals_survive_a_kill() {
     let mut service = Service::start(GATEWAY);
     put(&service, "Q%DEV1", 3, b"x");
     take(&mut connect(&service, "DEV1"), 1);
-    // The highest priority has come first, and is in doubt.
+    // The list is in delivery order, so the in-doubt message, which has the highest priority, is last after
+    // the reversal.
     let mut ids = column(&json(&service, "messages DEV1"), "id");
     ids.reverse();
     tool(&service, &["messages", "DEV1", "--remove", &ids[0]]);

@@ -1,4 +1,4 @@
-//! The test cluster does what the failover tests rely on.
+//! Checks the features of the PostgreSQL test cluster that the failover tests rely on.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! The files in `gateway/examples/ha`.
+//! Runs the examples in `gateway/examples/ha`.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -29,7 +29,7 @@ fn the_demo_fails_over_and_cleans_up() {
     assert_eq!(std::fs::read_dir(temporary.path()).unwrap().count(), 0);
 }
 
-/// The devices know one address and have no timeouts, so only HAProxy can get them away from the frozen node.
+/// The devices have a single address and no timeouts, so only HAProxy can move them off the frozen node.
 #[test]
 fn haproxy_moves_mqtt_and_http_devices_off_a_frozen_node() {
     let (Some(haproxy), Some(_)) = (tools::program("haproxy"), tools::program("mosquitto_sub")) else {
@@ -83,7 +83,7 @@ fn haproxy_moves_mqtt_and_http_devices_off_a_frozen_node() {
     });
 }
 
-/// Asks for the next message of DEV2. Returns `None` if the connection ends without a response.
+/// Requests the next message for DEV2. Returns `None` if the connection closes without a response.
 fn poll(address: SocketAddr) -> Option<String> {
     let (mut stream, mut response) = (TcpStream::connect(address).unwrap(), String::new());
     stream.set_read_timeout(Some(TIME)).unwrap();

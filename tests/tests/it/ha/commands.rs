@@ -1,4 +1,4 @@
-//! What an operator sees and does.
+//! Operator commands and status output for highly available nodes.
 
 use std::io::{Read, Write};
 
@@ -15,7 +15,7 @@ fn configured(node: &Node, args: &[&str]) -> String {
     tool(node, &[args, &["--config", node.config_file().to_str().unwrap()]].concat())
 }
 
-/// Returns the whole response to a GET with this token.
+/// Sends an HTTP GET with a bearer token to the admin API, and returns the raw response.
 fn fetch(node: &Service, path: &str, token: &str) -> String {
     let (mut socket, mut response) = (std::net::TcpStream::connect(node.admin()).unwrap(), String::new());
     write!(socket, "GET {path} HTTP/1.0\r\nAuthorization: Bearer {token}\r\n\r\n").unwrap();
@@ -140,7 +140,7 @@ fn the_database_is_reached_over_verified_tls_with_the_current_password() {
     let encrypted =
         "SELECT bool_and(ssl) FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE usename = 'gate'";
     assert_eq!(cluster.sql(0, encrypted), "t");
-    // A broken file is reported, and the next connection uses the previous one.
+    // An invalid CA file is reported, and the next connection uses the previous certificates.
     std::fs::write(pki.file("ca.pem"), "half a renewal").unwrap();
     assert!(refused(&node, &["reload"]).contains("[ha] keeps its previous certificates"));
     cluster.sql(0, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'gate'");
@@ -179,7 +179,8 @@ fn a_schema_of_version_1_opens_whole() {
     assert!(configured(&nodes[0], &["operators", "list"]).contains("ann"));
 }
 
-/// Kills a command at its `step`th change of the head, which then commits or not. Returns whether it got that far.
+/// Runs a command and kills it at its `step`th update of the `head` row. That update commits if `step` is
+/// even, and is rolled back otherwise. Returns `false` if the command finished before that update.
 fn is_killed_at(cluster: &Cluster, node: &Node, args: &[&str], step: usize) -> bool {
     let hold = Hold::at(cluster, "UPDATE ON head", &format!("nextval('counter') = {step}"));
     let folder = process::folder();
@@ -213,7 +214,7 @@ fn a_store_is_imported_and_exported_under_its_identity_and_no_kill_leaves_two_th
     first.start();
     assert_failed(&first.ended(), "ha import");
 
-    // The triggers need the schema, so it gets the leftovers of another import first.
+    // The test's triggers need an existing schema, so first fill it with the leftovers of another import.
     let mut scratch = Service::start(GATEWAY);
     scratch.stop().succeeded();
     Node::new(Service::prepare(GATEWAY).with_data(scratch.data()), &cluster, "x", "")

@@ -1,4 +1,4 @@
-//! The database fails.
+//! Failures of the PostgreSQL database.
 
 use integration_tests::disk::Disk;
 use integration_tests::ha::Role;
@@ -9,7 +9,8 @@ use super::*;
 
 const WAITING: &str = "FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND usename = 'gate'";
 
-/// Waits until the primary has committed a step with this text, which a read shows although no replica has it.
+/// Waits until a step that contains `text` is visible on the primary, which can happen before any replica has
+/// it. Runs the given SQL statement before each poll.
 fn wait_until_visible(cluster: &Cluster, text: &str, meanwhile: &str) {
     let query = format!("SELECT count(*) FROM mqe_gate1.extent WHERE position('{text}' IN bytes) > 0");
     wait::until("the step is visible", PATIENCE, || {
@@ -22,7 +23,8 @@ fn wait_until_visible(cluster: &Cluster, text: &str, meanwhile: &str) {
 fn a_step_with_an_unknown_outcome_is_applied_once_and_acknowledged_only_when_a_replica_has_it() {
     let Some(mut cluster) = Cluster::start(1) else { return };
     let nodes = start(&cluster, 1, "[ha]\nlease_ms = 600000");
-    // The mark that follows a put must not be the step that waits.
+    // The store writes a mark group shortly after a put. Wait for it, so that it is not the step that blocks
+    // on the replica.
     put(&nodes[0], "before");
     let is_marked = "SELECT length(bytes) = 4096 AND position('before' IN bytes) = 0 FROM mqe_gate1.extent \
          WHERE file = (SELECT id FROM mqe_gate1.file WHERE path = 'journal/00000001.seg') ORDER BY start DESC LIMIT 1";
@@ -132,7 +134,7 @@ fn promoting_a_lagging_replica_stops_the_nodes_and_the_best_directory_is_importe
     cluster.promote(2);
     cluster.rejoin(1);
     assert_failed(&nodes[0].ended(), "the database has lost acknowledged writes");
-    // An empty node cannot notice the loss itself.
+    // A node with an empty data directory cannot detect the loss itself, but must still refuse to start.
     let mut empty = node(&cluster, "b", "");
     empty.start();
     assert_failed(&empty.ended(), "ha import");
@@ -153,7 +155,7 @@ fn a_loss_is_recorded_while_another_session_locks_the_head() {
     put(&nodes[0], "lost by the database");
     nodes[0].stop().succeeded();
     cluster.sql(0, "UPDATE mqe_gate1.head SET seq = 0");
-    // A commit that waits for a replica holds this lock in the same way.
+    // Lock the `head` row, as a commit that is waiting for a replica would.
     let _blocker = cluster.begin_sql(0, "UPDATE mqe_gate1.head SET seq = seq; SELECT pg_sleep(600)");
     cluster.wait_until_sql(0, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'", "1");
     nodes[0].start();
@@ -193,7 +195,7 @@ fn a_database_restored_from_a_backup_is_refused_until_it_is_accepted_and_gets_a_
 fn above_bytes_max_intake_pauses_and_draining_goes_on() {
     let Some(cluster) = Cluster::start(0) else { return };
     let nodes = start(&cluster, 1, &format!("{SMALL_SEGMENTS}{LONG_LEASE}bytes_max = 4194304"));
-    // The second size goes into body files.
+    // Messages of the second size are stored in body files.
     for (bytes, expected) in [(200_000, 15..23), (1_500_000, 1..5)] {
         let (mut app, mut accepted) = (app(&nodes[0]), 0);
         // Intake can resume after a refusal, when compaction frees the segments of the previous round.
@@ -208,7 +210,7 @@ fn above_bytes_max_intake_pauses_and_draining_goes_on() {
             nodes[0].problems().contains("bytes_max").then_some(refusal)
         });
         assert!(refusal == Reason(2192) && expected.contains(&accepted), "{refusal} after {accepted}");
-        // One commit frees everything, and nothing is written after it.
+        // A single commit frees all the space, and intake must resume without any further write.
         let queue = app.open(QUEUE, "", OpenOptions::INPUT_SHARED).unwrap();
         (0..accepted)
             .for_each(|_| assert!(app.get(queue, GetOptions::SYNCPOINT, Duration::ZERO).unwrap().is_some()));

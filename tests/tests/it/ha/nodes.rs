@@ -1,4 +1,4 @@
-//! Nodes fail, and the database works.
+//! Failures of gateway nodes while the database is healthy.
 
 use std::ops::ControlFlow;
 use std::os::unix::fs::FileExt;
@@ -29,7 +29,7 @@ fn a_node_destroyed_before_or_after_any_kind_of_step_loses_nothing_acknowledged(
 
             put(&nodes[active], "first");
             let hold = Hold::at(&cluster, event, condition);
-            // Messages that are put and taken again make the store roll and checkpoint.
+            // Put and get messages continuously, so that the store starts new segments and takes checkpoints.
             let (mut churn, filler) = (app(&nodes[active]), padded("", bytes));
             let churn = std::thread::spawn(move || {
                 let Ok(queue) = churn.open("DEV.QUEUE.2", "", mq_wire::OpenOptions::INPUT_SHARED) else {
@@ -65,7 +65,8 @@ fn of_three_standbys_one_takes_over_and_the_next_when_the_winner_dies_while_star
     wait::until("the winner's first step is held", PATIENCE, || hold.is_reached().then_some(()));
     let winner = cluster.sql(0, "SELECT node FROM mqe_gate1.head");
     nodes.0.iter_mut().find(|node| node.name() == winner).unwrap().destroy();
-    // The dead winner's backend keeps the lock on the head, so the next standby has to end it.
+    // The killed node's PostgreSQL backend still locks the `head` row, so the next standby has to terminate
+    // it.
     let active = nodes.active();
     assert_eq!(drain(&nodes[active]), ["kept"]);
     let roles: Vec<Role> = nodes.0.iter_mut().map(Node::role).filter(|role| *role != Role::Down).collect();
@@ -91,7 +92,7 @@ fn a_clock_that_jumps_takes_no_lease_and_one_that_runs_fast_only_fences_the_hold
     assert_eq!(report(&nodes[1])["epoch"], 1);
     nodes[1].stop().succeeded();
 
-    // A lease shorter than the holder's heartbeat has the effect of a clock that runs fast.
+    // A lease that is shorter than the active node's heartbeat interval simulates a clock that runs fast.
     let (mut hasty, mut old) = (node(&cluster, "c", "[ha]\nlease_ms = 3000"), app(&nodes[0]));
     hasty.start();
     hasty.wait_until(Role::Active);
@@ -182,7 +183,7 @@ fn a_source_opens_nothing_on_a_new_connection_before_a_further_step() {
     let connect = hq.server("DEV.ADMIN.SVRCONN");
     let config = format!("[ha]\nlease_ms = 600000\n[[source]]\nname = 'hq'\nconnect = '{connect}'");
     let nodes = start(&cluster, 1, &config);
-    // The second connection has nothing to record in the store, so only the lease can hold it up.
+    // The second connection has nothing to record in the store, so only the lease check can delay it.
     nodes[0].wait_until_source("remote", "RUNNING");
     hq.stop().succeeded();
     let hold = Hold::at(&cluster, "UPDATE ON head", "true");

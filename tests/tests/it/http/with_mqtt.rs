@@ -80,7 +80,8 @@ fn a_native_device_can_upload_over_http() {
     assert_eq!([&counters["delivered"], &counters["put_taken"]], [1, 1]);
 }
 
-/// `tests/fixtures/sessions-1/README.md` describes what the store holds.
+/// Opens a store in which each device has a session for a single protocol.
+/// `tests/fixtures/sessions-1/README.md` describes its contents.
 #[test]
 fn sessions_with_one_protocol_each_open_whole() {
     let config = "[store]\nsegment_bytes = 1048576\n[devices]\nin_doubt_seconds_max = 0\n";

@@ -1,4 +1,5 @@
-//! The Spring Boot example, with a device that answers and a gateway that is killed in both directions.
+//! Runs the Spring Boot example with a device that replies. The gateway is killed once during the orders and
+//! once during the replies.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -10,7 +11,8 @@ use super::*;
 
 const ORDERS: usize = 300;
 
-/// Reads the application's log until it has reported `count` different orders after this prefix.
+/// Reads the application's log until `seen` has `count` distinct orders. An order is the text that follows
+/// `prefix` in a line.
 fn read_until(application: &mut Process, prefix: &str, seen: &mut BTreeSet<String>, count: usize) {
     while seen.len() < count {
         let line = application.line(TIME).expect("the application ended");
@@ -39,7 +41,7 @@ fn the_example_loses_nothing_in_a_kill_and_shuts_down() {
         format!("--ibm.mq.password={PASSWORD}"),
         format!("--orders.count={ORDERS}"),
     ]);
-    // A listener that cannot be stopped would hold the shutdown for longer than the test waits.
+    // Set a long shutdown timeout, so that the test fails if a listener cannot be stopped.
     command.args(["--ibm.mq.user=app", "--spring.lifecycle.timeout-per-shutdown-phase=1h"]);
     let mut application = Process::start("spring", command, service.folder());
 

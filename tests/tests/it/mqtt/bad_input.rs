@@ -1,4 +1,4 @@
-//! MQTT clients that break the protocol, reach for other devices' messages, or say nothing.
+//! MQTT clients that violate the protocol, try to access other devices' messages, or stay idle.
 
 use std::net::TcpStream;
 
@@ -101,13 +101,14 @@ fn no_filter_or_topic_reaches_another_device() {
 fn reused_packet_ids_lose_and_duplicate_nothing() {
     let service = start("");
     let mut client = Client::connect(&service, connect("DEV1", true), false);
-    // Repeats are answered, and a client that has forgotten its session still gets its new message through.
+    // Duplicates are acknowledged. A new payload under the same packet id, as from a client that lost its
+    // session, is still put.
     for text in ["one", "one", "one", "two"] {
         client.send(Packet::Publish(publish(OUT, QoS::ExactlyOnce, 1, text)));
     }
     (0..4)
         .for_each(|_| expect!(client, Packet::PubRec(PubRec { pkid: 1, reason: PubRecReason::Success, .. })));
-    // The claim is remembered for longer than the history of puts.
+    // The packet id stays claimed for longer than the put history is kept.
     for _ in 0..300 {
         client.put(publish("devices/DEV1/out/DEV.QUEUE.2", QoS::AtLeastOnce, 2, "other"));
     }

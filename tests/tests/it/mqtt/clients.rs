@@ -1,4 +1,5 @@
-//! Clients that others wrote, as devices: mosquitto's, Paho for Python, MQTT.js over WebSocket, and curl.
+//! Third-party clients acting as devices: mosquitto's clients, Paho for Python, MQTT.js over WebSocket, and
+//! curl.
 
 use std::process::Command;
 
@@ -13,12 +14,12 @@ use super::{TIME, send, start};
 /// Debian's Python, which has the packages that apt installs.
 const PYTHON: &str = "/usr/bin/python3";
 
-/// Starts a command line whose words are separated by spaces, followed by `more`.
+/// Starts a process from the space-separated arguments in `line`, followed by those in `more`.
 fn spawn(service: &Service, line: &str, more: &[&str]) -> Process {
     let mut words = line.split_whitespace();
     let program = words.next().unwrap();
     let mut command = Command::new(program);
-    // Debian's modules, for a Node.js from elsewhere.
+    // Make Debian's modules available to a Node.js that was installed from another source.
     command.env("NODE_PATH", "/usr/share/nodejs");
     command.args(words).args(more).current_dir(service.folder());
     Process::start(program.rsplit('/').next().unwrap(), command, service.folder())
@@ -58,7 +59,7 @@ fn each_client_answers_a_request_of_ibms_java_client() {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/interop/python/paho_device.py");
     let mut paho = spawn(&service, PYTHON, &[script, &mqtt.to_string(), "SHOP-2"]);
 
-    // Its command line speaks 3.1.1, which has no correlation data.
+    // The MQTT.js command line uses MQTT 3.1.1, which has no correlation data.
     let web = format!("-C ws -h 127.0.0.1 -p {http} --path /mqtt -q 1 -i SHOP-3");
     let text =
         spawn(&service, &format!("mqtt subscribe {web} -t devices/SHOP-3/in/+"), &[]).line(TIME).unwrap();

@@ -85,7 +85,8 @@ fn a_message_that_crashes_the_client_is_isolated() {
             };
             expect!(client, Packet::Publish(publish) => publish.payload)
         };
-        // Ten times alone, and before that up to twice with its neighbour, unless the client closes first.
+        // The poison message is delivered up to twice together with the next message (fewer if the client
+        // closes first), and then ten times alone.
         let deliveries = (0..20).take_while(|attempt| first_message(attempt) == "poison").count();
         assert!((10..=12).contains(&deliveries), "{deliveries}");
         assert_eq!(dead_letters(&service, 1), [(POISON, "poison".into())]);
@@ -99,7 +100,8 @@ fn broken_links_and_restarts_are_not_failed_deliveries() {
     let large = "x".repeat(50_000);
     send(&service, "DEV1", &[&large]);
     let subscribe = |service: &Service| Client::subscribed(service, "DEV1", QoS::AtLeastOnce);
-    // Broken off, silent until the next connection, and ended by a kill.
+    // Three deliveries that must not count: an aborted one, one unacknowledged until the next connection, and
+    // one interrupted by a crash.
     subscribe(&service).receive_bytes(100);
     let mut silent = subscribe(&service);
     silent.message(&large);
@@ -140,7 +142,7 @@ fn a_message_that_crashes_a_native_device_is_isolated() {
         while !matches!(native.receive(), Frame::End { .. }) {}
         payload
     };
-    // Three times with its neighbour, and then ten times alone.
+    // The poison message is delivered three times together with the next message, and then ten times alone.
     assert_eq!((0..20).take_while(|_| first_message() == "poison").count(), 13);
     assert_eq!(dead_letters(&service, 1), [(POISON, "poison".into())]);
 }

@@ -1,4 +1,4 @@
-//! Publications that cannot be put, their order across connections, and their sender.
+//! MQTT publications from devices: puts that fail, ordering across connections, and the sender property.
 
 use super::*;
 
@@ -56,7 +56,7 @@ fn a_full_queue_does_not_hold_up_qos_0() {
     assert_eq!(client.put(qos_1(OUT, "alarm")).0, PubAckReason::Success);
     assert_eq!(dead_letters(&service, 1), [(Reason::Q_FULL, "no space".into())]);
 
-    // A publication that does wait holds up neither pings nor QoS 0, however large it is.
+    // A blocked QoS 1 publication of any size delays neither pings nor QoS 0 publications.
     client.send(Packet::Publish(qos_1(full, &"x".repeat(2 << 20))));
     client.send(Packet::PingReq(PingReq));
     expect!(client, Packet::PingResp(_));

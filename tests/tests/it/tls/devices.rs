@@ -21,7 +21,7 @@ fn describe(status: &Status) -> String {
     if status.ready { "ready".to_owned() } else { problem.unwrap_or_default() }
 }
 
-/// Waits until the device is `ready`, or has a problem with this text.
+/// Waits until the device's status contains `text`, which is either `ready` or part of an error message.
 async fn expect(device: &Device, text: &str) {
     let mut status = device.watch();
     let seen = tokio::time::timeout(TIME, status.wait_for(|status| describe(status).contains(text))).await;
@@ -107,7 +107,7 @@ fn revocation_closes_live_connections_and_reconnecting_resumes() {
 
         tool(&service, &["devices", "revoke", "DEV2"]);
         expect(&by_command, "revoked").await;
-        // No command: the service notices the file by itself.
+        // The service detects the changed revocation list without a reload command.
         pki.ca.revoke(&[&listed]).unwrap();
         expect(&by_list, "certificate is revoked").await;
         put(&mut innocent, b"hello".to_vec()).await;

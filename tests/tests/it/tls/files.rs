@@ -1,4 +1,5 @@
-//! Certificate files as CAs and key stores really produce them, through `check`, a start, `reload` and the tools.
+//! Certificate files in the forms that real CAs and key stores produce, tested with `check`, startup,
+//! `reload` and the tools.
 
 use integration_tests::tls::PASSWORD;
 use integration_tests::tools;
@@ -6,7 +7,7 @@ use integration_tests::tools;
 use super::*;
 use crate::{refused, tool};
 
-/// Returns whether `check` accepts the service's configuration, and what it prints.
+/// Returns whether `check` accepts the service's configuration, and its output.
 fn check(pki: &Pki, service: &Service) -> (bool, String) {
     let args =
         format!("check --config {} --data {}", service.config_file().display(), service.data().display());
@@ -14,7 +15,7 @@ fn check(pki: &Pki, service: &Service) -> (bool, String) {
     (ended.status.success(), ended.stdout + &ended.stderr)
 }
 
-/// Puts a message over TLS, and returns the error output.
+/// Puts a message over TLS. Returns stderr if the put fails, and an empty string otherwise.
 fn put(pki: &Pki, service: &Service, options: &str) -> String {
     let server = service.server("DEV.APP.SVRCONN");
     let ended = pki.run(GATEWAY, &format!("amqsput DEV.QUEUE.1 --file ca.pem --connect {server} {options}"));

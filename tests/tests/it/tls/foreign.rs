@@ -72,8 +72,9 @@ fn openssl_connects_one_way_and_mutually() {
     });
 }
 
-/// stunnel requires client certificates, and routes by SNI as an OpenShift route does: only the expected names reach the
-/// plain service behind it. Its own certificate is self-signed RSA without alternative names, as a queue manager's often is.
+/// stunnel requires client certificates, and routes by SNI as an OpenShift route does, so only the expected
+/// names reach the plaintext backend. Its own certificate is self-signed RSA without alternative names, which
+/// is common for queue managers.
 #[test]
 fn tools_channels_and_devices_connect_to_stunnel() {
     let (Some(stunnel), Some(_)) = (tools::program("stunnel4"), tools::program("openssl")) else { return };

@@ -1,4 +1,4 @@
-//! The main job over mutual TLS on every hop, while every certificate and the CA itself are replaced.
+//! The main use case with mutual TLS on every hop, while every certificate and the CA itself are replaced.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -24,8 +24,9 @@ fn number_of(text: &str) -> usize {
     text.split(':').next().unwrap().parse().unwrap()
 }
 
-/// Replies to every message. Even devices keep one connection, and odd ones reconnect after every fifth message. The last
-/// quarter waits for the end of the rotation.
+/// Runs one device, which replies to every message. Even-numbered devices keep one connection, and
+/// odd-numbered ones reconnect every fifth message. The last quarter of the messages is read only after the
+/// rotation.
 async fn play(
     number: usize,
     options: DeviceOptions,
@@ -53,7 +54,7 @@ async fn play(
     assert!(device.close(TIME).await.unwrap());
 }
 
-/// Moves everything to a new CA in the order that the manual gives.
+/// Replaces the CA and all certificates in the order that the manual prescribes, and returns the new PKI.
 fn rotate(pki: &Pki, services: [&Service; 2]) -> Pki {
     let reload = || services.map(|service| tool(service, &["reload"]));
     let replace = |from: &str, to: &str| std::fs::rename(pki.file(from), pki.file(to)).unwrap();
