@@ -1,4 +1,4 @@
-//! Dynamic queues.
+//! Tests of dynamic queues.
 
 use mq_wire::*;
 
@@ -16,7 +16,7 @@ fn make(qm: &mut Qm, conn: ConnId, model: &str, name: &str) -> Result<(i32, Stri
     })
 }
 
-/// What the PCF agent of the base client does.
+/// Follows the same steps as the PCF agent of the base client.
 #[test]
 fn a_temporary_queue_goes_with_its_handle() {
     let mut qm = Qm::new();
@@ -77,7 +77,7 @@ fn names_and_uses_that_are_refused() {
     assert_eq!(refused, Reason::OPTION_NOT_VALID_FOR_TYPE);
 }
 
-/// What units of work hold of a temporary queue when it goes, goes with them.
+/// Messages that units of work hold on a deleted temporary queue are discarded when those units end.
 #[test]
 fn a_temporary_queue_goes_under_a_unit_of_work() {
     for commit in [true, false] {

@@ -1,4 +1,4 @@
-//! Events: who asks for them hears of what happens, on the queues SYSTEM.ADMIN.*.EVENT.
+//! Tests of event messages, which are put on the `SYSTEM.ADMIN.*.EVENT` queues when enabled.
 
 use mq_wire::pcf::{Message, Parameter, ParameterValue};
 use mq_wire::*;
@@ -18,7 +18,8 @@ fn shown(parameter: &Parameter) -> String {
     format!(" {}={value}", parameter.id.0)
 }
 
-/// The events on a queue: reason, then each parameter behind the name of the queue manager.
+/// Drains an event queue and returns one line per event: the reason code, then the parameters that follow the
+/// queue manager name.
 pub(super) fn told(qm: &mut Qm, class: &str) -> Vec<String> {
     let conn = qm.connect();
     let queue = qm.open(conn, &format!("SYSTEM.ADMIN.{class}.EVENT"), OpenOptions::INPUT_SHARED);

@@ -1,4 +1,4 @@
-//! What is counted and shown of queues and connections: performance events, DISPLAY QSTATUS, statistics, accounting.
+//! Tests of queue and connection monitoring: performance events, DISPLAY QSTATUS, statistics and accounting.
 
 use mq_wire::pcf::{CommandId, Message, Parameter, ParameterId, ParameterValue};
 use mq_wire::*;
@@ -8,7 +8,7 @@ use super::events::told;
 use super::harness::*;
 use crate::*;
 
-/// The one object that a DISPLAY shows, as its values.
+/// Runs a DISPLAY command that matches exactly one object, and formats that object's attributes.
 fn shown(qm: &mut Qm, command: &str) -> String {
     let Outcome::Displayed(objects) = qm.mqsc(command) else { panic!("{command}") };
     assert_eq!(objects.len(), 1, "{command}");
@@ -37,7 +37,8 @@ fn a_queue_that_fills_up_is_told_of_once_until_it_is_empty_again() {
         fill(&mut qm);
         qm.drain(conn, handle);
     }
-    // 35 seconds, 36 most messages, 37 put, 38 got since the reset, which each event is.
+    // Parameter ids: 35 is the time in seconds, 36 the highest depth, 37 the puts and 38 the gets, all since
+    // the last reset. Each event resets them.
     let expected = [
         "2224 2002=Q 35=5 36=10 37=18 38=10",
         "2053 2002=Q 35=0 36=10 37=2 38=0",
@@ -134,7 +135,7 @@ fn stop_conn_backs_out_and_breaks_the_connection() {
     assert_eq!(qm.put(conn, handle, "x"), Reason::HCONN_ERROR);
 }
 
-/// The messages on the queue of statistics or accounting.
+/// Drains a statistics or accounting queue and decodes its messages.
 pub(super) fn records(qm: &mut Qm, queue: &str) -> Vec<Message> {
     let conn = qm.connect();
     let queue = qm.open(conn, queue, OpenOptions::INPUT_SHARED);
@@ -148,7 +149,7 @@ pub(super) fn records(qm: &mut Qm, queue: &str) -> Vec<Message> {
     messages
 }
 
-/// Numbers of a message or a group.
+/// Returns the integer values of parameter `id` in a PCF message or group.
 fn numbers(parameters: &[Parameter], id: ParameterId) -> Vec<i64> {
     let found = parameters.iter().find(|parameter| parameter.id == id);
     match &found.unwrap_or_else(|| panic!("{id}")).value {
@@ -159,7 +160,7 @@ fn numbers(parameters: &[Parameter], id: ParameterId) -> Vec<i64> {
     }
 }
 
-/// Puts, a failed put, gets, a browse, a commit.
+/// Runs a fixed workload on queue Q: puts, a failed put, gets, a browse and a commit.
 fn work(qm: &mut Qm) {
     let conn = qm.connect();
     let handle = qm.open_all(conn, "Q");
@@ -239,7 +240,7 @@ fn a_connection_has_an_account_when_it_ends_where_one_is_asked_for() {
         panic!()
     };
     assert_eq!(numbers(queue, ParameterId::IAMO_GETS), [1, 2]);
-    // Who stays connected has one each ACCTINT seconds.
+    // An application that stays connected produces an accounting record every ACCTINT seconds.
     let conn = qm.connect();
     let handle = qm.open_all(conn, "Q");
     for number in 0..2 {

@@ -1,4 +1,5 @@
-//! Long bodies that are in files already: the record names the file if its end is that of the body.
+//! Tests of long bodies that are already in a file. The record references the file if the file holds the tail
+//! of the body.
 
 use bytes::Bytes;
 use mq_wire::*;
@@ -15,7 +16,7 @@ fn put_file(qm: &mut Qm, conn: ConnId, handle: i32, body: &Bytes, file: &BodyFil
     reason(&qm.call(conn, verb).reply)
 }
 
-/// The file and the body of the only message there is.
+/// Returns the body file and the body of the only stored message.
 fn only(qm: &Qm) -> (Option<BodyFile>, Bytes) {
     let recovered = qm.store().recovered();
     let [message] = recovered.messages[..] else { panic!("{recovered:?}") };
@@ -39,7 +40,7 @@ fn a_put_names_the_file() {
     }
 }
 
-/// A file that holds more than the body is not of this one.
+/// A file that is longer than the body cannot belong to it.
 #[test]
 fn a_file_of_something_else_is_not_named() {
     let mut qm = Qm::new();
@@ -51,7 +52,7 @@ fn a_file_of_something_else_is_not_named() {
     assert_eq!(only(&qm), (None, body));
 }
 
-/// On a transmission queue a header stands in front: the end is the same.
+/// A transmission queue prepends a header, but the file still holds the tail of the body.
 #[test]
 fn a_header_in_front_does_not_matter() {
     let mut qm = Qm::new();

@@ -1,4 +1,4 @@
-//! Groups and segments at a get: match options, logical order, what is complete.
+//! Tests of getting grouped and segmented messages: match options, logical order and completeness.
 
 use mq_wire::*;
 
@@ -42,7 +42,8 @@ fn matching(handle: i32, md: &Mqmd, options: MatchOptions) -> GetRequest {
     request
 }
 
-/// Segments that overlap may have the right sum of lengths: they are no message, and hold nobody up.
+/// Overlapping segments can add up to the right length. They must neither form a message nor block other
+/// messages.
 #[test]
 fn segments_that_overlap_are_not_put_together() {
     let (mut qm, conn, handle) = start();
@@ -55,7 +56,7 @@ fn segments_that_overlap_are_not_put_together() {
     assert_eq!(qm.depth("Q"), 3);
 }
 
-/// Two groups, one turned round and both interleaved, and a message of none.
+/// Puts two interleaved groups, one of them in reverse order, and an ungrouped message.
 fn interleaved(qm: &mut Qm, conn: ConnId, handle: i32) {
     put(qm, conn, handle, member(1, 2, 0, LAST_MEMBER), "a2");
     put(qm, conn, handle, member(2, 1, 0, MEMBER), "b1");
@@ -195,7 +196,7 @@ fn what_is_not_consistent_in_logical_order() {
     assert_eq!(warned.got.cc, CompCode::WARNING);
     let again = qm.get(conn, handle, GetOptions::NO_SYNCPOINT).unwrap();
     assert_eq!((text(&again.body).as_str(), again.got.reason), ("b1", Reason::NONE), "once");
-    // From where it is, logical order is taken up again.
+    // Logical order resumes from the handle's current position.
     assert_eq!(get(&mut qm, conn, handle, LOGICAL).unwrap(), "b2");
     segments(&mut qm, conn, handle, 3);
     assert_eq!(get(&mut qm, conn, handle, LOGICAL).unwrap(), "alone");
@@ -313,7 +314,7 @@ fn units_of_work_and_complete_messages() {
     assert_eq!(qm.depth("Q"), 0);
 }
 
-/// A back-out takes handles back to where they were in their groups, at gets and at puts.
+/// A backout restores each handle's position in its group, for both gets and puts.
 #[test]
 fn after_a_back_out_a_group_goes_on_where_it_was() {
     let (mut qm, conn, handle) = start();
@@ -367,7 +368,7 @@ fn a_descriptor_of_version_1_says_it_in_an_extension() {
     assert_eq!((text(&taken.body).as_str(), taken.got.extension_length), ("alone", 0));
 }
 
-/// Groups that cannot be had cost a get nothing, however many there are.
+/// Incomplete groups add no cost to a get, however many there are.
 #[test]
 fn what_is_not_complete_is_not_stepped_over() {
     let (mut qm, conn, handle) = start();

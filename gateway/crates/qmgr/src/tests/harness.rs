@@ -1,4 +1,4 @@
-//! A queue manager, a store in memory, a variable called `now`, and short ways to say what an application does.
+//! Test harness: a queue manager with an in-memory store, a manual clock and shorthands for MQI calls.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -17,40 +17,40 @@ pub(super) struct Qm {
     store: Option<MemStore>,
     pub(super) now: Now,
     pub(super) next: u64,
-    /// Answers that have not been looked at.
+    /// Responses that the test has not yet consumed.
     pub(super) answers: BTreeMap<CallId, Answered>,
     pub(super) arrived: Vec<String>,
-    /// What the owner is asked to start and stop.
+    /// Requests to start or stop listeners, services and channel initiators.
     pub(super) runs: Vec<RunRequest>,
-    /// What was said for the log.
+    /// Warnings emitted for the log.
     pub(super) warnings: Vec<String>,
-    /// What it is asked to do for channels.
+    /// Requests for the channel tasks.
     pub(super) channels: Vec<ChannelRequest>,
-    /// What was refused with 2035, as the owner hears it.
+    /// Authorization failures (reason 2035), as reported to the caller.
     pub(super) refused: Vec<Refused>,
-    /// What has to be read first is not read at once, but left here.
+    /// If `true`, record reads are not performed automatically, and the test must perform them itself.
     pub(super) reads_late: bool,
     pub(super) later: Vec<Later>,
-    /// Every message that was written and has not died, as compaction would tell of it.
+    /// Every stored message that has not been deleted, in the form in which compaction reports it.
     live: BTreeMap<Id, Moved>,
     moves: u32,
 }
 
-/// What has to be read.
+/// A record read that the queue manager has requested.
 #[derive(Debug)]
 pub(super) enum Later {
     Got(ConnId, CallId, Box<ReadFirst>),
     Expired(Id, Place),
 }
 
-/// An answer.
+/// The response to a call.
 #[derive(Debug)]
 pub(super) struct Answered {
     pub(super) needs: Option<Position>,
     pub(super) reply: Reply,
 }
 
-/// What a get brought.
+/// A retrieved message.
 #[derive(Debug)]
 pub(super) struct Taken {
     pub(super) md: Mqmd,
@@ -69,7 +69,7 @@ impl Qm {
         Self::bounded(Limits::default())
     }
 
-    /// With these bounds, also after restarts.
+    /// Creates a queue manager with the given limits, which also apply after restarts.
     pub(super) fn bounded(limits: Limits) -> Self {
         Self::with(Settings { limits, ..settings() })
     }
@@ -108,7 +108,7 @@ impl Qm {
         }
     }
 
-    /// The process is gone, and comes again.
+    /// Simulates a process restart.
     pub(super) fn restart(self) -> Self {
         let settings = Settings { hash_key: [7, 7], ..self.qm.settings.clone() };
         Self::start(settings, self.store.unwrap().restart(), self.now)
@@ -118,7 +118,7 @@ impl Qm {
         self.store.as_ref().unwrap()
     }
 
-    /// One turn of the core.
+    /// Runs `act` as one turn of the core, submits its batch and collects its effects.
     pub(super) fn turn<T>(
         &mut self,
         act: impl FnOnce(&mut QueueManager, Now, &mut Batch, &mut Vec<Effect>) -> T,
@@ -159,7 +159,7 @@ impl Qm {
         result
     }
 
-    /// Reads what has to be read first, and gives it to the queue manager.
+    /// Performs a requested read and passes the record to the queue manager.
     pub(super) fn read_late(&mut self, later: Later) {
         match later {
             Later::Got(conn, call, first) => {
@@ -173,7 +173,7 @@ impl Qm {
         }
     }
 
-    /// The envelope of the first of these records, and the bodies of all of them.
+    /// Returns the envelope of the first record, and its body joined with the bodies of `parts`.
     fn records(&self, id: Id, place: Place, parts: &[Part]) -> (Bytes, Bytes) {
         let record = self.store().body(id, place).read().unwrap();
         let mut body = record.body.to_vec();
@@ -185,7 +185,7 @@ impl Qm {
         (record.envelope, body.into())
     }
 
-    /// Compaction moves every second message, those of units of work too.
+    /// Simulates a compaction that moves every second message, including uncommitted ones.
     pub(super) fn compact(&mut self) {
         self.moves += 1;
         for (id, live) in &mut self.live {
@@ -197,7 +197,7 @@ impl Qm {
         }
     }
 
-    /// Time goes by.
+    /// Advances the clock by `ms` and handles the timeouts that become due.
     pub(super) fn pass(&mut self, ms: u64) {
         self.now.wall_ms += ms;
         self.now.instant += Duration::from_millis(ms);
@@ -206,7 +206,7 @@ impl Qm {
         }
     }
 
-    /// A call, without waiting for its answer.
+    /// Issues a call without waiting for its response.
     pub(super) fn send(&mut self, conn: ConnId, verb: Verb) -> CallId {
         self.next += 1;
         let call = CallId(self.next);
@@ -223,7 +223,7 @@ impl Qm {
         self.answer(call)
     }
 
-    /// A connection of an administrator.
+    /// Connects as an administrator.
     pub(super) fn connect(&mut self) -> ConnId {
         self.connect_as(Rights::Admin)
     }
@@ -252,13 +252,13 @@ impl Qm {
         self.turn(|qm, now, batch, out| qm.closed(now, conn, batch, out));
     }
 
-    /// A command of MQSC.
+    /// Runs one MQSC command.
     pub(super) fn mqsc(&mut self, text: &str) -> Outcome {
         let command = mqsc::read_command(text).unwrap();
         self.turn(|qm, now, batch, out| qm.run(now, &command, batch, out))
     }
 
-    /// Commands that are done, one a line.
+    /// Runs one MQSC command per line, and asserts that each succeeds.
     pub(super) fn script(&mut self, lines: &str) {
         for line in lines.lines().map(str::trim).filter(|line| !line.is_empty()) {
             let outcome = self.mqsc(line);
@@ -286,7 +286,7 @@ impl Qm {
         self.try_open(conn, ("", queue), options).unwrap().handle
     }
 
-    /// Open for everything that an application does with a local queue.
+    /// Opens a local queue for shared input, output, browse and inquire.
     pub(super) fn open_all(&mut self, conn: ConnId, queue: &str) -> i32 {
         let options =
             OpenOptions::INPUT_SHARED | OpenOptions::OUTPUT | OpenOptions::BROWSE | OpenOptions::INQUIRE;
@@ -320,17 +320,17 @@ impl Qm {
         )
     }
 
-    /// A persistent put outside of syncpoint.
+    /// Puts a persistent message outside syncpoint.
     pub(super) fn put(&mut self, conn: ConnId, handle: i32, body: &str) -> Reason {
         reason(&self.put_md(conn, handle, persistent(), PutOptions::empty(), body).reply)
     }
 
-    /// A persistent put in the unit of work.
+    /// Puts a persistent message under syncpoint.
     pub(super) fn put_sync(&mut self, conn: ConnId, handle: i32, body: &str) -> Reason {
         reason(&self.put_md(conn, handle, persistent(), PutOptions::SYNCPOINT, body).reply)
     }
 
-    /// A put1 to names; with the descriptor as it went back, and the names as they were resolved.
+    /// Calls MQPUT1. The result holds the updated descriptor and the resolved names.
     pub(super) fn put1(
         &mut self,
         conn: ConnId,
@@ -364,7 +364,7 @@ impl Qm {
         self.taken(call)
     }
 
-    /// What the answer to a get brings.
+    /// Consumes the response to a get and returns its message.
     pub(super) fn taken(&mut self, call: CallId) -> Result<Taken, Reason> {
         match self.answer(call).reply {
             Reply::Got(got) => Ok(self.read(*got)),
@@ -372,7 +372,7 @@ impl Qm {
         }
     }
 
-    /// As the side of a connection does it.
+    /// Reads the message for a get response, as a connection task would.
     pub(super) fn read(&self, got: Got) -> Taken {
         let (envelope, body) = self.records(got.id, got.place, &got.parts);
         let mut md = Mqmd::decode(&mut Reader::new(&envelope, Coding::NATIVE)).unwrap();
@@ -387,12 +387,12 @@ impl Qm {
         self.get_with(conn, request(handle, options, 0))
     }
 
-    /// The body of the next message, outside of syncpoint.
+    /// Gets the next message outside syncpoint and returns its body.
     pub(super) fn next(&mut self, conn: ConnId, handle: i32) -> Result<String, Reason> {
         self.get(conn, handle, GetOptions::NO_SYNCPOINT).map(|taken| text(&taken.body))
     }
 
-    /// All bodies in the order in which they come.
+    /// Gets all available messages and returns their bodies in order.
     pub(super) fn drain(&mut self, conn: ConnId, handle: i32) -> Vec<String> {
         std::iter::from_fn(|| self.next(conn, handle).ok()).collect()
     }
@@ -414,7 +414,7 @@ impl Qm {
     }
 }
 
-/// What is handed out is to be read where it lies now.
+/// Asserts that each get response refers to the message's current location.
 fn look_at_places(live: &BTreeMap<Id, Moved>, out: &[Effect]) {
     for effect in out {
         if let Effect::Answer { reply: Reply::Got(got), .. } = effect
@@ -425,7 +425,7 @@ fn look_at_places(live: &BTreeMap<Id, Moved>, out: &[Effect]) {
     }
 }
 
-/// What dies is named where it lies now.
+/// Applies `op` to `live`, and asserts that each deletion refers to the message's current location.
 fn note(live: &mut BTreeMap<Id, Moved>, op: &Op) {
     let kills: &[Kill] = match op {
         Op::Message(stored, message) => {
@@ -444,7 +444,7 @@ fn note(live: &mut BTreeMap<Id, Moved>, op: &Op) {
     }
 }
 
-/// Shared input and output.
+/// Open options for shared input and output.
 pub(super) const IO: OpenOptions = OpenOptions::INPUT_SHARED.union(OpenOptions::OUTPUT);
 
 pub(super) fn od(q_mgr: &str, queue: &str) -> Mqod {
@@ -480,7 +480,7 @@ pub(super) fn text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).unwrap()
 }
 
-/// The user of applications by default.
+/// Returns the rights of the default application user.
 pub(super) fn app() -> Rights {
     Rights::User(Chars::cut("app"))
 }

@@ -1,4 +1,4 @@
-//! Channel initiators: how many, on which queues, and which channel a trigger message is for.
+//! Tests of channel initiators: their limit, their queues, and which channel a trigger message starts.
 
 use mq_wire::*;
 use mqsc::{Outcome, Refusal};
@@ -6,7 +6,8 @@ use mqsc::{Outcome, Refusal};
 use super::harness::*;
 use crate::*;
 
-/// The initiation queues that initiators were asked to read, or to leave; the owner says that it does.
+/// Acknowledges the pending initiator requests. Returns each request's initiation queue, with `true` for a
+/// start and `false` for a stop.
 fn asked(qm: &mut Qm) -> Vec<(String, bool)> {
     let runs = std::mem::take(&mut qm.runs);
     let initiators = runs.into_iter().filter(|run| run.kind == mqsc::ObjectKind::LocalQueue);
@@ -84,7 +85,7 @@ fn the_channel_is_named_by_trigdata_or_userdata_or_found_by_its_transmission_que
     check("", "", "X", "M.SENDS");
     check("", "", "Y", "no channel is named");
     check("NO.SUCH", "A.SENDS", "X", "the sender channel NO.SUCH does not exist");
-    // The first 20 characters count, whatever they are.
+    // Only the first 20 characters are used, whatever they contain.
     check(&"\u{1}\"; $(x) ".repeat(9), "", "X", "the sender channel ");
     check(&format!("{:20}AND MORE", "Z.SENDS"), "", "X", "Z.SENDS");
 }

@@ -1,4 +1,4 @@
-//! Selector scans, listener rounds, read-ahead, interrupts and delivery delay.
+//! Tests of JMS features: selector scans, listener rounds, read-ahead, interrupts and delivery delay.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ struct World {
     qm: Qm,
     producer: (ConnId, i32),
     calls: u64,
-    /// Messages that scans have read.
+    /// The number of messages that scans have read.
     reads: usize,
 }
 
@@ -48,7 +48,7 @@ impl World {
         (conn, opened.handle)
     }
 
-    /// Puts a message whose body and feedback are the number.
+    /// Puts a message that carries `number` in both its body and its feedback code.
     fn put(&mut self, number: i32, md: Mqmd, options: PutOptions, delay_ms: u32) -> Reason {
         let (conn, handle) = self.producer;
         let md = Mqmd { feedback: Feedback(65_536 + number), ..md };
@@ -71,7 +71,7 @@ impl World {
         self.send(conn, Verb::Get(Box::new(get)), extras)
     }
 
-    /// Runs one scan, if one is wanted.
+    /// Runs one pending selector scan. Returns `false` if there is none.
     fn scan(&mut self) -> bool {
         let Some(mut scan) = self.qm.turn(|qm, _, _, _| qm.next_scan()) else { return false };
         for message in scan.messages() {
@@ -248,12 +248,12 @@ fn a_delayed_message_triggers_when_it_is_due() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Late commits and back-outs bring messages to places that a scan has already passed.
+    /// Late commits and backouts make messages visible at positions that a scan has already passed.
     #[test]
     fn a_get_returns_the_first_match_whatever_came_before(steps in prop::collection::vec((0..7, 0..3_i32), 1..80)) {
         let mut world = World::new();
         let consumers = [0, 1].map(|rest| world.consumer(&format!("{NUMBER} - ({NUMBER}) / 2 * 2 = {rest}")));
-        // Negated priority and number, which is the order of the queue.
+        // Each entry is (negated priority, number), which sorts in queue order.
         let (mut visible, mut uncommitted, mut taken) = (Vec::new(), Vec::new(), [Vec::new(), Vec::new()]);
         for (number, (step, choice)) in (0..).zip(steps) {
             let (side, md) = (choice as usize % 2, Mqmd { priority: choice, ..persistent() });

@@ -1,5 +1,6 @@
-//! A ledger over everything at once: units of work, gets that wait, lost connections, time, the owner's locks and
-//! units, restarts. In the end every message that was told to be there went to exactly one, or is still there.
+//! Property test of exactly-once delivery. It mixes units of work, waiting gets, lost connections, timeouts,
+//! restarts, and the locks and units of the local API. Every committed message must be consumed exactly once
+//! or remain on the queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +21,7 @@ enum Step {
         correl: u8,
         sync: bool,
     },
-    /// With a wait, and perhaps by CorrelId.
+    /// Gets with a wait interval, optionally matching a CorrelId.
     Get {
         conn: usize,
         correl: Option<u8>,
@@ -40,14 +41,14 @@ enum Step {
         messages: usize,
     },
     Unlock,
-    /// Takes what is locked and puts a message, in one unit that becomes real or not.
+    /// Removes the locked messages and puts a new one in a single unit, which is either committed or dropped.
     HandOver {
         real: bool,
     },
     Pass {
         ms: u64,
     },
-    /// Everybody leaves, and the queue is cleared.
+    /// Disconnects all applications and clears the queue.
     Clear,
     Restart,
 }
@@ -71,11 +72,11 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What one connection does, as its application knows it.
+/// The state of one connection, as seen by its application.
 #[derive(Default)]
 struct App {
     conn: Option<(ConnId, i32)>,
-    /// Calls that wait, and whether they are in the unit of work.
+    /// The outstanding gets, each with whether it is under syncpoint.
     waiting: BTreeMap<CallId, bool>,
     puts: BTreeSet<u32>,
     gets: BTreeSet<u32>,
@@ -87,9 +88,9 @@ struct Run {
     apps: [App; CONNECTIONS],
     locked: Vec<Id>,
     next: u32,
-    /// Messages that were told to be there.
+    /// Messages whose put has been committed.
     there: BTreeSet<u32>,
-    /// Messages that went to somebody for good.
+    /// Messages that have been permanently consumed.
     gone: BTreeSet<u32>,
 }
 
@@ -126,7 +127,8 @@ impl Run {
                 let number = self.number();
                 let md = Mqmd { correl_id: CorrelId(id(correl + 1)), ..persistent() };
                 let options = if sync { PutOptions::SYNCPOINT } else { PutOptions::NO_SYNCPOINT };
-                // A message outside of syncpoint may go to one who waits before the put is answered.
+                // Record the message first, because outside syncpoint a waiting get can receive it before the
+                // put returns.
                 let into = if sync { &mut self.apps[app].puts } else { &mut self.there };
                 into.insert(number);
                 let put = self.qm().put_md(conn, handle, md, options, &number.to_string());
@@ -238,7 +240,7 @@ impl Run {
         }
     }
 
-    /// The number in a message that is in the store.
+    /// Returns the number in the body of a stored message.
     fn number_of(&mut self, id: Id) -> u32 {
         let recovered = self.qm().store().recovered();
         let message = recovered.messages.iter().find(|message| message.id == id).expect("a locked message");

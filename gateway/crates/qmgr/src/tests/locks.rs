@@ -1,4 +1,4 @@
-//! Locks and marks of browsing.
+//! Tests of browse locks and browse marks.
 
 use mq_wire::*;
 
@@ -11,7 +11,7 @@ const NEXT: GetOptions = GetOptions::BROWSE_NEXT;
 const LOOK: GetOptions = GetOptions::BROWSE_MSG_UNDER_CURSOR;
 const TAKE: GetOptions = GetOptions::MSG_UNDER_CURSOR;
 
-/// A queue with a, b, c; two connections and their handles.
+/// Creates a queue holding a, b and c, and two connections with one handle each.
 fn start() -> (Qm, [ConnId; 2], [i32; 2]) {
     let mut qm = Qm::new();
     qm.script("DEFINE QLOCAL(Q)");
@@ -93,7 +93,7 @@ fn what_gives_a_lock_up() {
     assert!(taken.is_empty());
 }
 
-/// Whatever gives the lock up, the sweep finds the message when its time is over.
+/// The expiry sweep finds a message that was once locked, however the lock was released.
 #[test]
 fn a_message_that_was_locked_expires() {
     let (mut qm, [me, _], [mine, _]) = start();
@@ -121,7 +121,7 @@ fn who_waits_gets_what_is_unlocked() {
     unlock(&mut qm, me, mine);
     let taken = qm.taken(call).unwrap();
     assert_eq!((text(&taken.body).as_str(), taken.got.backout_count), ("x", 0));
-    // A browse that locks gets it alone.
+    // Only one of the waiting browses with MQGMO_LOCK receives the message.
     let calls = [(me, mine), (other, its)].map(|(conn, handle)| {
         qm.send(conn, Verb::Get(Box::new(request(handle, NEXT | LOCK | GetOptions::WAIT, 1_000))))
     });
@@ -167,7 +167,7 @@ fn marks_of_those_who_co_operate() {
     assert_eq!(get(&mut qm, me, mine, once).unwrap(), "c");
     let call = qm.send(other, Verb::Get(Box::new(request(its, once | GetOptions::WAIT, -1))));
     assert!(qm.answers.is_empty());
-    // MARKINT is five seconds.
+    // The marks expire after MARKINT, which defaults to five seconds.
     qm.pass(4_999);
     assert!(qm.answers.is_empty());
     qm.pass(1);
@@ -196,7 +196,8 @@ fn a_first_browse_that_does_not_fit_is_before_the_first_message() {
     assert_eq!(get(&mut qm, me, mine, NEXT).unwrap(), "a");
 }
 
-/// The sweep does not see it, and nobody else does: the next get by its own handle ends it.
+/// A locked message is hidden from the expiry sweep and from other handles. The next get on the locking
+/// handle discards it.
 #[test]
 fn a_message_that_expires_while_it_is_locked() {
     let (mut qm, [me, other], [mine, its]) = start();
@@ -225,7 +226,7 @@ fn a_message_that_expires_while_it_is_locked() {
     assert_eq!(qm.drain(other, its), ["long"]);
 }
 
-/// Who browses what is not marked meets a message that was locked while he came by.
+/// A browse for unmarked messages later returns a message that it skipped while the message was locked.
 #[test]
 fn a_message_that_was_locked_is_not_marked() {
     let (mut qm, [me, other], [mine, its]) = start();

@@ -1,4 +1,4 @@
-//! Puts and gets of single messages: order, match, limits, context, expiry, what is refused.
+//! Tests of putting and getting single messages: ordering, matching, limits, context, expiry and validation.
 
 use bytes::Bytes;
 use mq_wire::*;
@@ -6,7 +6,7 @@ use mq_wire::*;
 use super::harness::*;
 use crate::{Properties, *};
 
-/// A queue manager with an open queue `Q`.
+/// Creates a queue manager with an open queue `Q`.
 fn with_queue(attributes: &str) -> (Qm, ConnId, i32) {
     let mut qm = Qm::new();
     qm.script(&format!("DEFINE QLOCAL(Q) {attributes}"));
@@ -140,7 +140,7 @@ fn what_does_not_fit_the_buffer() {
     assert_eq!(qm.depth("Q"), 0);
 }
 
-/// Case: depth. Uncommitted puts count, gets in a unit of work do not, a back-out may go above the limit.
+/// The depth includes uncommitted puts and excludes uncommitted gets. A backout can raise it above the limit.
 #[test]
 fn depth_and_its_limit() {
     let (mut qm, conn, handle) = with_queue("MAXDEPTH(5)");
@@ -353,7 +353,7 @@ fn the_expired_are_never_given() {
         qm.put_md(conn, handle, expiring(tenths), PutOptions::empty(), body);
     }
     assert_eq!(qm.put(conn, handle, "d"), Reason::Q_FULL);
-    // A second is over, the sweep has not come by: it is in nobody's way all the same.
+    // The first message has now expired. The sweep has not run yet, but the message must not block a put.
     qm.now.wall_ms += 1_000;
     assert_eq!(qm.put(conn, handle, "d"), Reason::NONE, "the expired make room first");
     let browsed = qm.get(conn, handle, GetOptions::BROWSE_FIRST).unwrap();
@@ -396,7 +396,7 @@ fn the_sweep_finds_the_expired_in_bounded_steps() {
     assert_eq!(qm.store().recovered().messages.len(), 1_750);
 }
 
-/// What does not expire costs a sweep nothing, on whichever queue it is.
+/// Unexpired messages add no cost to a sweep, on any queue.
 #[test]
 fn a_sweep_looks_at_what_has_expired() {
     let (mut qm, conn, handle) = with_queue("MAXDEPTH(100000)");
@@ -418,7 +418,7 @@ fn a_sweep_looks_at_what_has_expired() {
     assert!(steps <= 2 * 10, "{steps}");
 }
 
-/// Expiry is by the wall clock: whichever way it jumps, the sweep goes by it.
+/// Expiry uses the wall clock, so the sweep follows clock jumps in both directions.
 #[test]
 fn the_sweep_follows_the_wall_clock() {
     let (mut qm, conn, handle) = with_queue("");
@@ -436,7 +436,8 @@ fn the_sweep_follows_the_wall_clock() {
     assert_eq!((qm.depth("Q"), qm.qm.poll_timeout()), (0, None));
 }
 
-/// A get finds many that have expired: off the queue with it, dead in steps.
+/// A get that encounters many expired messages removes them all from the queue, but writes their deletions in
+/// bounded steps.
 #[test]
 fn deaths_are_written_in_steps() {
     let (mut qm, conn, handle) = with_queue("MAXDEPTH(100000)");
@@ -495,7 +496,7 @@ fn an_id_with_the_same_hash_is_put_back() {
         wanted.msg_id = MsgId(id(1));
         let call = qm.send(conn, Verb::Get(Box::new(wanted.clone())));
         let Reply::Got(got) = qm.answer(call).reply else { panic!() };
-        // As if the reader had found another id.
+        // Simulate a hash collision, in which the reader finds a different id in the record.
         let record = store::Store::body(qm.store(), got.id, got.place).read().unwrap();
         let mismatch = Mismatch { got: *got, record: (record.envelope, record.body), request: wanted };
         qm.turn(|qm, now, batch, out| qm.mismatched(now, conn, call, mismatch, batch, out));

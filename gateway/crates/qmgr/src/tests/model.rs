@@ -1,4 +1,4 @@
-//! The machine against a simple model: whatever connections do, nothing is lost, doubled or out of order.
+//! Property test against a simple model: no sequence of calls may lose, duplicate or reorder a message.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +40,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A message of the model. Its CorrelId says its priority, so that several have the same.
+/// A message in the model. Its CorrelId is derived from its priority, so that several messages share one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Message {
     priority: u8,
@@ -48,7 +48,7 @@ struct Message {
     backouts: i32,
 }
 
-/// By what stands first: priority from the highest, then the order of the puts.
+/// The sort key for queue order: descending priority, then put order.
 type Place = (u8, u32);
 
 #[derive(Default)]
@@ -56,7 +56,7 @@ struct Model {
     queue: BTreeMap<Place, Message>,
     puts: [BTreeMap<Place, Message>; CONNECTIONS],
     gets: [BTreeMap<Place, Message>; CONNECTIONS],
-    /// How many of its own puts each unit of work has retrieved.
+    /// The number of its own uncommitted puts that each unit of work has retrieved.
     own_gets: [u64; CONNECTIONS],
     cursors: [Option<Place>; CONNECTIONS],
     next: u32,
@@ -77,7 +77,7 @@ impl Model {
         }
     }
 
-    /// What is expected of a get: the number and the backout count of the message.
+    /// Applies a get, and returns the expected message's number and backout count.
     fn get(&mut self, conn: usize, sync: bool, wanted: Option<u8>) -> Option<(u32, i32)> {
         let fits = |message: &Message| wanted.is_none_or(|priority| priority == message.priority);
         let visible = self.queue.iter().chain(self.puts[conn].iter().filter(|_| sync));
@@ -103,7 +103,7 @@ impl Model {
     }
 
     fn restart(&mut self) {
-        // A crash is no back-out: the counts stay as they were.
+        // A crash does not increment backout counts.
         for conn in 0..CONNECTIONS {
             self.puts[conn].clear();
             self.queue.append(&mut self.gets[conn]);
@@ -229,7 +229,7 @@ proptest! {
         for step in steps {
             run.step(step);
         }
-        // In the end every message is where the model has it.
+        // Finally, the queue must hold exactly the model's messages.
         run.step(Step::Restart);
         let (conn, handle) = run.conns[0];
         let left = run.qm().drain(conn, handle);

@@ -1,4 +1,4 @@
-//! What can be opened, how, and how it is closed.
+//! Tests of MQOPEN and MQCLOSE: options, object types and dynamic queue deletion. Also covers NPMCLASS.
 
 use mq_wire::*;
 
@@ -12,7 +12,7 @@ fn start() -> (Qm, ConnId) {
     (qm, conn)
 }
 
-/// IBM MQ reference, "Rules for validating MQI options".
+/// Follows "Rules for validating MQI options" in the IBM MQ reference.
 #[test]
 fn options_that_go_together() {
     use OpenOptions as O;
@@ -102,7 +102,8 @@ fn handles_are_counted() {
     qm.open(conn, "Q", OpenOptions::OUTPUT);
 }
 
-/// MQCO_DELETE of a temporary queue is for the handle that made it; a queue that is gone can be closed in any way.
+/// Only the creating handle can close a temporary queue with MQCO_DELETE. A handle to a deleted queue can be
+/// closed with any option.
 #[test]
 fn who_may_delete_a_dynamic_queue() {
     let (mut qm, conn) = start();
@@ -128,7 +129,7 @@ fn who_may_delete_a_dynamic_queue() {
     assert_eq!(qm.close(conn, mine, CloseOptions::DELETE_PURGE), Reason::NONE);
 }
 
-/// What is not persistent is there after a restart if the store has it, and if the queue says so.
+/// Non-persistent messages survive a restart if the queue has NPMCLASS(HIGH) and they reached the store.
 #[test]
 fn the_class_of_messages_that_are_not_persistent() {
     let (mut qm, conn) = start();
@@ -153,7 +154,7 @@ fn the_class_of_messages_that_are_not_persistent() {
     assert_eq!(qm.restart().store().recovered().messages.len(), 1);
 }
 
-/// Whatever would be there again after a restart is gone on disk before anybody has it.
+/// If a message would survive a restart, its deletion must be durable before it is delivered.
 #[test]
 fn a_get_of_what_survives_waits_for_the_disk() {
     let (mut qm, conn) = start();

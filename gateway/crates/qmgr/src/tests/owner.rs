@@ -1,4 +1,5 @@
-//! The gateway's own way: locks, hand-over in one unit, puts in a unit, being told of messages.
+//! Tests of the gateway's direct queue access: locks, single-unit transfers, puts in a unit and arrival
+//! notifications.
 
 use bytes::Bytes;
 use mq_wire::*;
@@ -53,7 +54,7 @@ fn locks_are_in_order_and_bounded() {
     let mut qm = start(5);
     let first = lock(&mut qm, 2, usize::MAX);
     assert_eq!(first.len(), 2);
-    // Each has 428 bytes of header and 4 of data.
+    // Each message has a 428-byte header and 4 bytes of data.
     assert_eq!(lock(&mut qm, 10, 2 * 432 + 1).len(), 2);
     assert_eq!(lock(&mut qm, 10, 1).len(), 1, "one comes whatever its length");
     assert!(lock(&mut qm, 10, usize::MAX).is_empty());
@@ -65,7 +66,8 @@ fn locks_are_in_order_and_bounded() {
     assert_eq!((qm.depth("GATE1"), qm.view("GATE1").uncommitted), (5, 0));
 }
 
-/// exactly-once.md#sources, last row: locks looked at again, new records and the deaths of the old in one unit.
+/// A transfer rechecks its locks, then writes the new records and deletes the old ones in one unit. See
+/// exactly-once.md#sources.
 #[test]
 fn a_hand_over_is_one_unit() {
     let mut qm = start(3);
@@ -178,7 +180,8 @@ fn what_a_device_may_not() {
     });
 }
 
-/// A dead letter keeps the context of its originator, and may be as long as a message with its headers.
+/// A dead letter keeps its originator's context, and can be as long as a maximum-size message plus its
+/// headers.
 #[test]
 fn dead_letters() {
     let mut qm = Qm::new();
@@ -221,7 +224,7 @@ fn the_owner_hears_of_messages() {
     assert_eq!(std::mem::take(&mut qm.arrived), ["GATE1"]);
 }
 
-/// It is the name that is watched: also of a queue that comes later, or goes and comes again.
+/// A watch is by name, so it also covers a queue that is defined later, or deleted and redefined.
 #[test]
 fn the_owner_hears_of_messages_of_whichever_queue_has_the_name() {
     let mut qm = Qm::new();
@@ -262,7 +265,7 @@ fn queues_that_are_drained_by_generic_names_take_turns() {
     assert_eq!(drain(&mut qm, 100, usize::MAX).len(), 4, "of GATE1 and DEV1; the others are not drained");
     assert!(drain(&mut qm, 100, usize::MAX).is_empty());
     qm.turn(|qm, now, batch, out| qm.unlock_all(now, HOLDER, batch, out));
-    // One that is defined later is drained too.
+    // A queue that is defined later is also drained.
     qm.script("DEFINE QLOCAL(DEV2) USAGE(XMITQ)");
     qm.arrived.clear();
     for _ in 0..3 {
@@ -283,7 +286,7 @@ fn queues_that_are_drained_by_generic_names_take_turns() {
     sorted.sort_unstable();
     assert_eq!(turns.concat().len(), all.len());
     for ids in [turns.concat(), all] {
-        // Of each queue in order.
+        // Messages from the same queue stay in order.
         for queue in [0..2, 2..4, 4..7] {
             let places: Vec<usize> =
                 sorted[queue].iter().map(|id| ids.iter().position(|other| other == id).unwrap()).collect();
@@ -312,7 +315,7 @@ fn a_drained_queue_whose_gets_are_inhibited_waits_and_tells_when_they_are_not() 
     assert!(drain(&mut qm, 100, usize::MAX).is_empty(), "it was deleted");
 }
 
-/// A message that nobody could put with MQPUT is dead-lettered all the same, as an MCA does.
+/// A message that MQPUT would reject is still dead-lettered, as an MCA would do.
 #[test]
 fn a_dead_letter_may_have_any_descriptor() {
     let strange = [

@@ -1,4 +1,5 @@
-//! What MQPUT and MQPUT1 check, in which order; groups, segments and extensions as they are stored.
+//! Tests of MQPUT and MQPUT1: their checks and the order of those checks, and how groups, segments and MQMDEs
+//! are stored.
 
 use bytes::{Bytes, BytesMut};
 use mq_wire::*;
@@ -47,7 +48,7 @@ fn flagged(msg_flags: MessageFlags) -> Mqmd {
     Mqmd { version: 2, msg_flags, ..persistent() }
 }
 
-/// A call with every fault has them taken away one by one: the order in which they are found.
+/// Starts with a call that has every error and fixes one at a time, which reveals the order of the checks.
 #[test]
 fn faults_are_found_in_this_order() {
     let (mut qm, conn, _) = world("MAXDEPTH(1) MAXMSGL(3)");
@@ -100,7 +101,7 @@ fn distribution_lists_are_refused() {
     let list = Mqod { recs_present: 2, ..od("", "") };
     assert_eq!(put1(&mut qm, conn, list.clone(), Mqpmo::default()).unwrap_err().0, 2044);
     assert_eq!(qm.open_od(conn, list, OpenOptions::OUTPUT).unwrap_err().0, 2044);
-    // Version 1 has no such field: what is there is nothing.
+    // A version 1 MQPMO has no RecsPresent field, so its value is ignored.
     let first = Mqpmo { version: 1, ..lists };
     put(&mut qm, conn, handle, persistent(), first, "x").unwrap();
 }
@@ -159,7 +160,7 @@ fn what_a_put_that_failed_would_have_been_is_not_kept() {
     assert_eq!(put(&mut qm, conn, handle, member.clone(), logical.clone(), "long").unwrap_err().0, 2030);
     let next = put(&mut qm, conn, handle, member.clone(), logical.clone(), "b").unwrap();
     assert_eq!(next.md.msg_seq_number, 2);
-    // Another handle knows nothing of it.
+    // Each handle has its own group state.
     let other = qm.open(conn, "Q", OpenOptions::OUTPUT);
     assert_eq!(put(&mut qm, conn, other, member, logical, "c").unwrap().md.msg_seq_number, 1);
 }
@@ -185,7 +186,7 @@ fn a_long_message_is_cut_if_it_may_be() {
     }
     assert_eq!(found, [(0, 992, 3, true), (992, 992, 3, false), (1_984, 516, 7, false)]);
     assert_eq!(data, body);
-    // What has an inner form cannot be cut.
+    // A message with a structured format cannot be segmented.
     let commands = Mqmd { format: FormatName::CHANNEL_COMPLETED, ..may };
     let refused = put(&mut qm, conn, handle, commands.clone(), Mqpmo::default(), body.clone()).unwrap_err();
     assert_eq!(refused, Reason::MSG_TOO_BIG_FOR_Q);
@@ -245,7 +246,8 @@ fn segments_for_another_queue_manager() {
     assert_eq!(found, [(0, 3, 96), (96, 7, 54)]);
 }
 
-/// An MQMDE of a message that is the fifth of its group, in front of some text.
+/// Returns a body of an MQMDE followed by "text". The MQMDE describes the fifth message of a group, and is
+/// passed to `change` first.
 fn extended(change: impl FnOnce(&mut Mqmde)) -> Bytes {
     let mut extension = Mqmde {
         ccsid: Ccsid::UTF_8,
@@ -301,7 +303,7 @@ fn an_extension_in_front_of_the_data_counts() {
     ] {
         assert_eq!(refused(wrong), Some(Reason::MDE_ERROR));
     }
-    // What it says is checked as the descriptor is.
+    // The MQMDE's fields are validated like those of the descriptor.
     assert_eq!(
         refused(extended(|extension| extension.msg_seq_number = 0)),
         Some(Reason::MSG_SEQ_NUMBER_ERROR)
@@ -317,7 +319,8 @@ fn headers_are_looked_at_behind_a_descriptor_of_version_2() {
     let second = Mqmd { version: 2, ..first.clone() };
     put(&mut qm, conn, handle, first, Mqpmo::default(), "none").unwrap();
     assert_eq!(put(&mut qm, conn, handle, second.clone(), Mqpmo::default(), "none").unwrap_err().0, 2260);
-    // What is wrong on a transmission queue is found at its end.
+    // Headers are not validated on a direct put to a transmission queue. Errors are detected when the message
+    // is forwarded.
     put(&mut qm, conn, raw, second, Mqpmo::default(), "none").unwrap();
 }
 
@@ -338,7 +341,7 @@ fn of_several_warnings_one_is_given() {
     assert_eq!((text(&first.body).as_str(), first.md.priority), ("x", 10), "kept, and in the place of 9");
 }
 
-/// Reason 2478 (IBM MQ reference).
+/// Expects reason 2478, as in the IBM MQ reference.
 #[test]
 fn properties_that_are_longer_than_maxpropl() {
     let mut qm = Qm::new();

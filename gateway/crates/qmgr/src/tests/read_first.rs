@@ -1,4 +1,5 @@
-//! Messages whose records are read before something is done with them: reports on delivery and expiry; and properties.
+//! Tests of operations that must read a message's record first, such as COD and expiry reports. Also covers
+//! property stripping.
 
 use mq_wire::*;
 
@@ -139,7 +140,7 @@ fn expiry_is_reported_once() {
     assert_eq!(qm.view("Q").expired, 1, "the other is not dead before it was read");
     qm.pass(10_000);
     assert_eq!(qm.later.len(), 1, "said once");
-    // Whoever has not read it when the process ends hears of it again.
+    // If the process exits before the record is read, the read is requested again after the restart.
     let mut qm = qm.restart();
     qm.pass(1_000);
     let conn = qm.connect();
@@ -163,7 +164,8 @@ fn a_get_or_browse_finds_what_has_expired() {
     }
 }
 
-/// PROPCTL of the definition that was named, and the options of the call.
+/// Delivery of properties depends on the get options and on PROPCTL of the object that was opened, here an
+/// alias.
 #[test]
 fn properties_that_are_not_delivered_are_skipped() {
     let mut qm = Qm::new();
@@ -212,7 +214,8 @@ fn properties_that_are_not_delivered_are_skipped() {
     assert_eq!(qm.get_with(conn, in_handle).unwrap_err().0, 2460);
 }
 
-/// Segments that are asked for by an id leave the queue when the id was looked at: a hash is not enough.
+/// Segments requested by id are removed only after the id in the record is verified, because the hash can
+/// collide.
 #[test]
 fn ids_of_segments_are_looked_at_before_they_are_taken() {
     let (mut qm, conn, handle, _) = start();
@@ -228,7 +231,7 @@ fn ids_of_segments_are_looked_at_before_they_are_taken() {
     wanted.msg_id = MsgId(id(9));
     let call = qm.send(conn, Verb::Get(Box::new(wanted)));
     assert!(matches!(qm.answer(call).reply, Reply::ReadFirst(_)));
-    // As if another id had the same hash.
+    // Simulate a different id with the same hash.
     let md = Mqmd { version: 2, msg_id: MsgId(id(8)), ..persistent() };
     let record = (message::envelope::envelope(&md), bytes::Bytes::from_static(b"firstfirst"));
     qm.turn(|qm, now, batch, out| qm.record_read(now, conn, call, Some(record), batch, out));

@@ -1,4 +1,4 @@
-//! Reports that the queue manager makes: when, where to, and what is in them.
+//! Tests of the reports that the queue manager generates: their timing, destination and contents.
 
 use bytes::{Bytes, BytesMut};
 use mq_wire::*;
@@ -10,7 +10,7 @@ use crate::*;
 const COA: ReportOptions = ReportOptions::COA;
 const COD: ReportOptions = ReportOptions::COD;
 
-/// A queue manager with a queue, and a queue for reports; handles of both.
+/// Creates a queue manager with the queues Q and REPORTS, and opens both.
 fn world() -> (Qm, ConnId, i32, i32) {
     let mut qm = Qm::new();
     qm.script("DEFINE QLOCAL(Q)");
@@ -20,7 +20,7 @@ fn world() -> (Qm, ConnId, i32, i32) {
     (qm, conn, handles.0, handles.1)
 }
 
-/// A message that asks for reports.
+/// Returns a descriptor that requests the given reports.
 fn asking(report: ReportOptions) -> Mqmd {
     Mqmd {
         version: 2,
@@ -42,7 +42,7 @@ fn header_of(taken: &Taken) -> Mqdlh {
     Mqdlh::decode(&mut Reader::new(&taken.body, Coding::NATIVE)).unwrap()
 }
 
-/// A message with this descriptor was got.
+/// Runs COD reporting as if a message with descriptor `md` had been retrieved.
 fn delivered(qm: &mut Qm, conn: ConnId, in_unit: bool, md: &Mqmd, expiry: i32) {
     let (envelope, body) = (message::envelope::envelope(md), Bytes::from_static(b"data"));
     qm.turn(|qm, now, batch, out| {
@@ -118,7 +118,7 @@ fn data_of_reports() {
         assert_eq!(report.body, long.as_bytes()[..expected]);
         assert_eq!(report.md.original_length, -1, "it is for segments only");
     }
-    // Headers do not count among the hundred.
+    // Headers do not count toward the 100 bytes of data.
     let mut header = BytesMut::from(&b"RFH \x02\0\0\0\x24\0\0\0\x22\x02\0\0\xB8\x04\0\0MQSTR   "[..]);
     header.extend_from_slice(&[0, 0, 0, 0, 0xB8, 4, 0, 0]);
     let data = format!("{}{long}", header.iter().map(|byte| char::from(*byte)).collect::<String>());
@@ -322,7 +322,7 @@ fn a_report_that_cannot_be_put_is_a_dead_letter() {
         assert_eq!(taken.body[172..], *b"data");
     }
     assert_eq!(qm.qm.reports_dropped(), 0);
-    // What version 1 cannot say is behind the MQDLH.
+    // Fields that a version 1 MQMD lacks are stored in an MQMDE after the MQDLH.
     let md = Mqmd {
         reply_to_q: QName::new("NOQ").unwrap(),
         msg_flags: MessageFlags::MSG_IN_GROUP,
@@ -403,7 +403,7 @@ fn each_segment_is_reported_on() {
     assert_eq!(found, [(0, 100, 192), (192, 100, 192), (384, 100, 116)]);
 }
 
-/// A logical message that is put together again is delivered once.
+/// A reassembled logical message counts as one delivery.
 #[test]
 fn one_report_on_the_delivery_of_all_segments() {
     let (mut qm, conn, handle, reports) = world();
@@ -420,8 +420,8 @@ fn one_report_on_the_delivery_of_all_segments() {
     assert_eq!(qm.depth("REPORTS"), 0, "it was on the whole of it");
 }
 
-/// Reports on segments stand for what they are on, in any order, and are put together by kind (IBM MQ documentation,
-/// "Reports and segmented messages").
+/// Reports on segments represent those segments, in any order, and are reassembled by report type. See
+/// "Reports and segmented messages" in the IBM MQ documentation.
 #[test]
 fn reports_on_segments_are_like_segments() {
     let (mut qm, conn, handle, reports) = world();
@@ -454,7 +454,6 @@ fn reports_on_segments_are_like_segments() {
     assert_eq!(qm.depth("REPORTS"), 0);
 }
 
-/// MAXUMSGS.
 #[test]
 fn a_report_on_delivery_counts_in_the_unit_of_work() {
     let (mut qm, conn, handle, _) = world();
@@ -471,7 +470,6 @@ fn a_report_on_delivery_counts_in_the_unit_of_work() {
     qm.get(conn, handle, GetOptions::NO_SYNCPOINT).unwrap();
 }
 
-/// Of a message on a transmission queue too, and after a restart.
 #[test]
 fn expiry_on_a_transmission_queue_is_reported_after_a_restart() {
     let (mut qm, conn, _, _) = world();
@@ -486,7 +484,7 @@ fn expiry_on_a_transmission_queue_is_reported_after_a_restart() {
     assert_eq!(qm.store().recovered().keyed.iter().filter(|(key, _)| key.starts_with(b"qs")).count(), 0);
 }
 
-/// A queue may go while a unit of work has messages for it: what is known of them goes too.
+/// If a queue is deleted while a unit of work has messages for it, their extra attributes are discarded too.
 #[test]
 fn nothing_is_kept_of_messages_whose_queue_is_gone() {
     let (mut qm, maker, _, _) = world();

@@ -1,4 +1,4 @@
-//! Name resolution: test vectors, reply-to aliases, and the checks that follow.
+//! Tests of name resolution: test vectors, reply-to aliases, and the checks that follow resolution.
 
 use mq_wire::*;
 
@@ -28,7 +28,8 @@ const OBJECTS: &str = "
     DEFINE QMODEL(QMO)
 ";
 
-/// What comes of a name, asked of each who resolves: where it leads, or the reason why it leads nowhere.
+/// Asserts that `explain_route`, MQOPEN and MQPUT1 all resolve the names to `expected`, which is a
+/// destination or a reason code.
 fn check(qm: &mut Qm, q_mgr: &str, queue: &str, expected: &str) {
     let names = format!("M {q_mgr:?} N {queue:?}");
     let explained = qm.qm.explain_route(QName(Chars::cut(queue)), QMgrName(Chars::cut(q_mgr)));
@@ -54,7 +55,7 @@ fn check(qm: &mut Qm, q_mgr: &str, queue: &str, expected: &str) {
         other => panic!("{other:?}"),
     };
     assert_eq!(found, expected, "{names}");
-    // MQPUT1 resolves likewise.
+    // MQPUT1 must give the same result.
     match qm.put1(conn, (q_mgr, queue), PutOptions::empty(), Mqmd::default()) {
         Ok(put) => {
             let resolved = put.pmo.resolved_q_mgr_name.to_string();
@@ -66,7 +67,7 @@ fn check(qm: &mut Qm, q_mgr: &str, queue: &str, expected: &str) {
     qm.closed(conn);
 }
 
-/// DEFXMITQ, M, N, where it leads.
+/// Test vectors: DEFXMITQ, queue manager name, queue name, and the expected destination or reason code.
 const VECTORS: &[(&str, &str, &str, &str)] = &[
     ("", "", "QL1", "local QL1"),
     ("", "", "QA1", "local QL1"),
@@ -99,7 +100,7 @@ const VECTORS: &[(&str, &str, &str, &str)] = &[
     ("", "UNKNOWN", "ANY", "2087"),
     ("XQ2", "UNKNOWN", "ANY", "ANY at UNKNOWN via XQ2"),
     ("", "BAD NAME", "ANY", "2086"),
-    // From here on beside 5.7.
+    // The base vectors end here. The rest are additional cases.
     ("", "", "QA4", "2082"),
     ("", "", "QR8", "2091"),
     ("", "", "QR9", "2092"),
@@ -120,7 +121,7 @@ const VECTORS: &[(&str, &str, &str, &str)] = &[
     ("", "GATE1", "ORDERS%DEV00042", "ORDERS%DEV00042 at GATE1 via GATE1"),
 ];
 
-/// Each name and each DEFXMITQ in the vectors counts.
+/// The number of base vectors at the start of `VECTORS`.
 const VECTORS_OF_5_7: usize = 31;
 
 #[test]
@@ -243,7 +244,7 @@ fn reply_to_aliases() {
     check("", "", ("", "QM1"));
 }
 
-/// What a real application puts to a device, byte for byte where it is ours to say.
+/// Checks the MQXQH and both descriptors of a message that an application puts to a device.
 #[test]
 fn a_message_for_the_gateway_is_wrapped() {
     let mut qm = Qm::new();

@@ -1,4 +1,4 @@
-//! What a restart finds.
+//! Tests of the state that survives a restart.
 
 use mq_wire::*;
 
@@ -32,7 +32,7 @@ fn persistent_messages_survive_in_their_order_and_others_do_not() {
     qm.open_all(conn, "Q");
 }
 
-/// The hashes in the store were made with the key of the first start.
+/// The stored id hashes use the hash key from the first start, even if the settings have changed.
 #[test]
 fn ids_match_after_a_restart() {
     let mut qm = Qm::new();
@@ -90,13 +90,13 @@ fn definitions_survive() {
     assert!(keys.iter().all(|(key, _)| key.starts_with(b"q")), "our keys only");
 }
 
-/// An open that is refused has taken no number whose reservation nobody wrote.
+/// A refused open must not use up a queue number without storing its reservation.
 #[test]
 fn numbers_are_never_given_twice_though_opens_were_refused() {
     let model = "SYSTEM.DEFAULT.MODEL.QUEUE";
     let dynamic = |name| Mqod { dynamic_q_name: ObjectName(Chars::cut(name)), ..od("", model) };
     for refused in ["NOT A NAME", "DEV.QUEUE.1"] {
-        // The first number of a run crosses what is reserved.
+        // The first queue number allocated after a restart needs a new reservation.
         let mut qm = Qm::new().restart();
         let conn = qm.connect();
         qm.open_od(conn, dynamic(refused), IO).unwrap_err();
@@ -111,7 +111,7 @@ fn numbers_are_never_given_twice_though_opens_were_refused() {
         assert!(later.iter().all(|later| *later > given), "{given}, then {later:?}");
         let mut qm = qm.restart();
         assert_eq!([qm.depth("Q"), qm.depth("R"), qm.depth("S")], [1, 0, 0]);
-        // Neither is that of a queue that is no more.
+        // The number of a deleted queue is not reused either.
         qm.script("DELETE QLOCAL(S)");
         let mut qm = qm.restart();
         qm.script("DEFINE QLOCAL(T)");
@@ -119,7 +119,7 @@ fn numbers_are_never_given_twice_though_opens_were_refused() {
     }
 }
 
-/// A store in which the reservation was lost: what was given counts.
+/// If the store has lost the reservation, numbering resumes after the highest number in use.
 #[test]
 fn numbers_begin_behind_the_highest_that_a_definition_has() {
     let mut qm = Qm::new();
@@ -147,7 +147,7 @@ fn a_store_belongs_to_one_queue_manager() {
     assert!(matches!(error, StartError::OtherName { .. }), "{error}");
 }
 
-/// The owner of a message says whose it is: ours have the top bit clear, others are left alone.
+/// The queue manager's messages have the top bit of their owner id clear. It ignores all other messages.
 #[test]
 fn messages_of_others_are_left_alone() {
     let mut qm = Qm::new();

@@ -1,4 +1,4 @@
-//! No room in the store: intake is refused, draining goes on.
+//! Tests of low disk space: new data is refused, while gets and deletions continue.
 
 use mq_wire::*;
 use mqsc::{Outcome, Refusal};
@@ -85,7 +85,7 @@ fn definitions_are_refused_and_deletions_are_not() {
     qm.script("DEFINE QLOCAL(R)");
 }
 
-/// Dead letters, hand-overs and what devices put.
+/// `put_in_unit` is used for dead letters, transfers and puts from devices.
 #[test]
 fn the_owner_is_refused_too() {
     let mut qm = Qm::new();

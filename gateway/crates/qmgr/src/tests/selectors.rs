@@ -1,4 +1,4 @@
-//! Every selector of queue manager and queues, asked of every type of object: what MQINQ answers, and what MQSET takes.
+//! Tests of MQINQ and MQSET, with every queue manager and queue attribute selector on every object type.
 
 use bytes::Bytes;
 use mq_wire::*;
@@ -6,7 +6,7 @@ use mq_wire::*;
 use super::harness::*;
 use crate::{ConnId, Inquired, Reply, SetRequest, Verb};
 
-/// Selectors of the queue manager (3.2): a number, or characters of this length.
+/// The queue manager's selectors, each with the length of its character attribute, or 0 for an integer.
 const QUEUE_MANAGER: &[(i32, usize)] = &[
     (2, 0),
     (11, 0),
@@ -90,8 +90,8 @@ const QUEUE_MANAGER: &[(i32, usize)] = &[
     (2125, 48),
 ];
 
-/// Selectors of queues (3.3): a number or characters of this length, and which types have it: local, alias, remote. A
-/// model queue is never inquired: it becomes a local one when it is opened.
+/// The queue selectors, each with its character length (0 for an integer) and the queue types that have it:
+/// L(ocal), A(lias), R(emote). Model queues are absent, because opening one creates a local queue.
 const QUEUES: &[(i32, usize, &str)] = &[
     (3, 0, "L"),
     (4, 0, "L"),
@@ -227,7 +227,7 @@ fn every_selector_of_every_type_of_object() {
         QUEUE_MANAGER.len(),
         QUEUES.len()
     );
-    // All at once, in one call.
+    // Inquire all selectors in one call.
     let all: Vec<i32> = QUEUES.iter().map(|(selector, ..)| *selector).collect();
     let inquired = world.inquire(world.remote, &all, room).unwrap();
     assert_eq!(inquired.reason, Reason::SELECTOR_NOT_FOR_TYPE);
@@ -312,7 +312,8 @@ fn selectors_of_nothing_here() {
 fn what_can_be_set_and_what_not() {
     let mut world = world();
     let (local, alias) = (world.local, world.alias);
-    // Every attribute that MQSET may change: values that are good, and the reason for one that is not.
+    // Each integer attribute that MQSET can change: selector, valid values, an invalid value and its reason
+    // code.
     let settable: [(i32, &[i32], i32, i32); 7] = [
         (9, &[1, 0], 2, 2020),
         (10, &[1, 0], -1, 2020),

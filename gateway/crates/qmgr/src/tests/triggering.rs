@@ -1,4 +1,4 @@
-//! Triggering: each condition and event with what just misses it.
+//! Tests of triggering: each trigger condition and event, including the cases that narrowly fail to trigger.
 
 mod cases;
 mod conditions;
@@ -12,7 +12,8 @@ use mq_wire::*;
 use super::harness::*;
 use crate::*;
 
-/// A queue Q, a process, an initiation queue that a monitor reads, and an application that puts.
+/// A triggered queue Q with its process, a trigger monitor on the initiation queue, and a producing
+/// application.
 struct World {
     qm: Qm,
     app: ConnId,
@@ -21,7 +22,7 @@ struct World {
     init: i32,
 }
 
-/// Q with these attributes beside TRIGGER, PROCESS and INITQ.
+/// Creates a fixture in which Q has `attributes` in addition to TRIGGER, PROCESS and INITQ.
 fn world(attributes: &str) -> World {
     let mut qm = Qm::new();
     qm.script(&format!(
@@ -37,7 +38,7 @@ fn world(attributes: &str) -> World {
 }
 
 impl World {
-    /// Puts with this priority outside of syncpoint.
+    /// Puts a message with the given priority, outside syncpoint.
     fn put(&mut self, priority: i32) {
         self.put_with(priority, PutOptions::empty());
     }
@@ -52,13 +53,13 @@ impl World {
         assert_eq!(reason(&answered.reply), Reason::NONE);
     }
 
-    /// A server opens Q and takes a message, if it gets that far.
+    /// Connects a server application and opens Q for input.
     fn serve(&mut self) -> (ConnId, i32) {
         let server = self.qm.connect();
         (server, self.qm.open(server, "Q", OpenOptions::INPUT_SHARED))
     }
 
-    /// How many trigger messages have come since it was last asked.
+    /// Drains the initiation queue and returns the number of trigger messages.
     fn triggered(&mut self) -> usize {
         self.trigger_messages().len()
     }
@@ -73,7 +74,7 @@ impl World {
         self.qm.script(script);
     }
 
-    /// How Q's TRIGGER stands.
+    /// Returns `true` if Q is set to TRIGGER.
     fn is_armed(&self) -> bool {
         self.qm.qm.directory.by_name(QName::new("Q").unwrap()).unwrap().facts.trigger.on
     }

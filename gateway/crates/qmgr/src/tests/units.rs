@@ -1,4 +1,4 @@
-//! Units of work: commit, back-out, lost connections, limits.
+//! Tests of units of work: commit, backout, lost connections and limits.
 
 use mq_wire::*;
 
@@ -141,7 +141,7 @@ fn syncpoint_if_persistent() {
     assert_eq!(qm.drain(one, handle), ["persistent"]);
 }
 
-/// Ten thousand messages in a unit of work are in nobody's way.
+/// Ten thousand messages held by a unit of work add no cost to other gets.
 #[test]
 fn what_is_locked_costs_a_get_nothing() {
     let (mut qm, (one, handle), (other, reader)) = two_connections();

@@ -1,4 +1,4 @@
-//! Gets that wait.
+//! Tests of waiting gets.
 
 use mq_wire::*;
 
@@ -50,7 +50,8 @@ fn those_who_wait_are_served_in_turn() {
     }
 }
 
-/// A unit of work comes as a whole: who waits gets what stands first in it, not what was put first.
+/// A commit makes all of its messages visible at once, so waiting gets receive them in queue order, not put
+/// order.
 #[test]
 fn a_unit_is_given_in_the_order_of_the_queue() {
     let (mut qm, conn) = start(&["Q"]);
@@ -65,7 +66,7 @@ fn a_unit_is_given_in_the_order_of_the_queue() {
     qm.commit(conn);
     let given: Vec<_> = calls.into_iter().map(|call| text(&qm.taken(call).unwrap().body)).collect();
     assert_eq!(given, ["high", "low"]);
-    // So does a back-out.
+    // A backout also makes its messages visible at once.
     let third = qm.connect();
     let handle = qm.open_all(third, "Q");
     let again = wait(&mut qm, third, handle, GetOptions::empty(), 0);
@@ -121,7 +122,8 @@ fn a_committed_and_a_backed_out_message_wake_too() {
     assert!(qm.answers.is_empty());
     qm.commit(conn);
     assert_eq!(text(&qm.taken(call).unwrap().body), "x");
-    // The one who waited goes away with it: the next gets it, with its count.
+    // The consumer disconnects without committing, so the next waiting get receives the message with a
+    // backout count of 1.
     let next = wait(&mut qm, conn, handle, GetOptions::empty(), -1);
     qm.closed(other);
     let taken = qm.taken(next).unwrap();

@@ -1,5 +1,6 @@
-//! The queue manager under test, driven by the model's calls: with a store in memory, a clock that is a variable, and maps between
-//! the names, ids and tokens that either side makes. What it answers comes back as the model would say it.
+//! Adapter that runs the model's calls against the real queue manager, with an in-memory store and a manual
+//! clock. It maps the names, ids and tokens that each side generates, and translates responses into the
+//! model's outcomes.
 
 mod names;
 mod places;
@@ -28,7 +29,7 @@ use crate::model::{Definition, Kind, Settings, TEMPORARY, program_of, user_of};
 use names::Names;
 use places::Places;
 
-/// A call that has no answer yet.
+/// A call that is waiting for its response.
 #[derive(Debug, Clone)]
 struct Pending {
     conn: Conn,
@@ -36,7 +37,8 @@ struct Pending {
     get: Option<GetRequest>,
 }
 
-/// The context that a handle keeps, if it keeps one, once it has one.
+/// A handle's saved context. The outer `None` means that the handle does not save context, and the inner one
+/// that it has none yet.
 type Kept = Option<Option<Box<Context>>>;
 
 pub(crate) struct Engine {
@@ -47,7 +49,7 @@ pub(crate) struct Engine {
     now: Now,
     next: u64,
     conns: BTreeMap<Conn, ConnId>,
-    /// Handles by the model's numbers: the number here, and the context kept for it if it keeps one.
+    /// The real handle and its saved context, keyed by the model's handle number.
     handles: BTreeMap<Hobj, (i32, Kept)>,
     pending: BTreeMap<CallId, Pending>,
     answers: BTreeMap<CallId, Reply>,
@@ -82,7 +84,8 @@ impl Engine {
             engine.define(def);
         }
         let Settings { max_uncommitted, max_handles, mark_ms, dead_q, .. } = model;
-        // The model knows no rights, and reports on messages without context have those of `nobody`.
+        // The model has no authorization. Reports on messages without context are put as `nobody`, so allow
+        // that user.
         engine.mqsc("SET AUTHREC PROFILE('**') OBJTYPE(QUEUE) PRINCIPAL('nobody') AUTHADD(PUT)");
         engine.mqsc(&format!(
             "ALTER QMGR MAXUMSGS({max_uncommitted}) MAXHANDS({max_handles}) MARKINT({mark_ms}) DEADQ('{dead_q}')"
@@ -123,7 +126,7 @@ impl Engine {
         assert!(matches!(outcome, mqsc::Outcome::Done { .. }), "{text}: {outcome:?}");
     }
 
-    /// One turn of the core.
+    /// Runs `act` as one turn of the core, submits its batch and handles its effects.
     fn turn<T>(&mut self, act: impl FnOnce(&mut QueueManager, Now, &mut Batch, &mut Vec<Effect>) -> T) -> T {
         let store = self.store.as_mut().expect("a store");
         let (mut batch, mut out) = (store.begin(), Vec::new());
@@ -155,7 +158,8 @@ impl Engine {
         result
     }
 
-    /// Reads what the queue manager has to see before it goes on: for a get, or of a message that has expired.
+    /// Reads the records that the queue manager requested, for the get in `call` or else for an expired
+    /// message.
     fn read_first(&mut self, call: Option<(ConnId, CallId)>, places: &[(Id, Place)]) {
         let records: Vec<_> = places.iter().map(|(id, place)| self.record(*id, *place)).collect();
         let body: Vec<u8> = records.iter().flat_map(|record| record.body.to_vec()).collect();
@@ -171,19 +175,19 @@ impl Engine {
         }
     }
 
-    /// A record, which lies where the queue manager should know it.
+    /// Reads a record, and asserts that `place` is its current location.
     fn record(&self, id: Id, place: Place) -> Record {
         let store = self.store.as_ref().expect("a store");
         store.body(id, self.places.real(id, place)).read().expect("a record")
     }
 
-    /// Half of all messages lie elsewhere from now on.
+    /// Simulates a compaction that moves half of the messages.
     pub(crate) fn compact(&mut self) {
         let qm = &mut self.qm;
         self.places.compact(|moved| assert!(qm.moved(moved), "an old place is kept somewhere"));
     }
 
-    /// A command, and why it was refused if it was.
+    /// Runs `call` if it is an administrative command. Returns the refusal code if the command was refused.
     fn command(&mut self, call: &Call) -> Option<i32> {
         let done = match call {
             Call::Clear { name } => {
@@ -209,7 +213,7 @@ impl Engine {
         })
     }
 
-    /// Does the call. `expected` is only looked at to know what the model calls a thing that was made here.
+    /// Applies a call. `expected` is used only to map generated names, ids and tokens to those of the model.
     pub(crate) fn apply(&mut self, call: &Call, expected: &Step) -> Step {
         let refused = self.command(call);
         let own = match call {
@@ -264,7 +268,8 @@ impl Engine {
         step
     }
 
-    /// Time-outs. With an interval of nothing the sweep always wants another turn.
+    /// Handles due timeouts. The loop is bounded because, with a sweep interval of zero, another timeout is
+    /// always due.
     fn time_out(&mut self) {
         for _ in 0..3 {
             if self.qm.poll_timeout().is_some_and(|at| at <= self.now.instant) {
@@ -273,7 +278,7 @@ impl Engine {
         }
     }
 
-    /// What came of it: of the call itself, and of calls that waited.
+    /// Collects the outcomes of the call itself and of the waiting calls that it completed.
     fn outcomes(&mut self, own: Option<CallId>, call: &Call, expected: &Step) -> Step {
         let mut outcome = Outcome::ok(if own.is_some() { Seen::Waits } else { Seen::Nothing });
         let mut woken = Vec::new();
@@ -436,7 +441,8 @@ impl Engine {
         }
     }
 
-    /// As the side of a connection does it: a reader that finds other ids than asked for says so.
+    /// Reports an id mismatch to the queue manager, as a connection task does when a record's ids differ from
+    /// those requested.
     fn mismatched(&mut self, pending: Pending, call: CallId, got: qmgr::Got, record: (Bytes, Bytes)) {
         let Some(request) = pending.get.clone() else { return };
         let id = self.conns[&pending.conn];
@@ -445,7 +451,7 @@ impl Engine {
         self.turn(|qm, now, batch, out| qm.mismatched(now, id, call, mismatch, batch, out));
     }
 
-    /// Whether the call names nothing that the queue manager has not shown yet.
+    /// Returns `true` if every id and token in `call` is already mapped to one of the queue manager's.
     pub(crate) fn can_say(&self, call: &Call) -> bool {
         let Call::Get { gmo, .. } = call else { return true };
         let ids = [&gmo.msg_id, &gmo.correl_id, &gmo.group_id];
@@ -455,14 +461,14 @@ impl Engine {
         gmo.matches & MO_TOKEN == 0 || self.names.knows_token(gmo.token)
     }
 
-    /// CURDEPTH of all queues that have messages, by the model's names.
+    /// Returns the CURDEPTH of each non-empty queue, keyed by the model's queue name.
     pub(crate) fn depths(&self) -> BTreeMap<String, usize> {
         let depths =
             self.qm.queues().map(|view| (self.names.known_queue(view.name.0.text()), view.depth as usize));
         depths.filter(|(_, depth)| *depth > 0).collect()
     }
 
-    /// What a handle keeps, when it has been opened.
+    /// Registers a newly opened handle, with an empty saved context if it has MQOO_SAVE_ALL_CONTEXT.
     fn opened(&mut self, hobj: Hobj, handle: i32, options: i32) {
         let keeps = (options & OO_SAVE_ALL != 0).then_some(None);
         self.handles.insert(hobj, (handle, keeps));

@@ -1,18 +1,18 @@
-//! The calls of the model test and what each of them shows, in types of neither side. Names, ids and handles in a call are
-//! those of the model; `adapter` translates them for the queue manager.
+//! The calls of the model test and their results, in types that are independent of both implementations.
+//! Calls use the model's names, ids and handles, and `adapter` translates them for the queue manager.
 
 use std::fmt;
 
-/// A connection, by the number that the generator gave it.
+/// A connection number, assigned by the generator.
 pub(crate) type Conn = u32;
-/// An object handle, by the number that the model gave it.
+/// An object handle number, assigned by the model.
 pub(crate) type Hobj = u32;
-/// MsgId, CorrelId, GroupId.
+/// A MsgId, CorrelId or GroupId.
 pub(crate) type Id = [u8; 24];
 
 pub(crate) const NO_ID: Id = [0; 24];
 
-/// MQI constants that the model looks at.
+/// The MQI constants that the model uses.
 pub(crate) mod value {
     pub(crate) const OO_INPUT_AS_Q_DEF: i32 = 0x1;
     pub(crate) const OO_INPUT_SHARED: i32 = 0x2;
@@ -100,11 +100,11 @@ pub(crate) mod value {
     pub(crate) const FB_COA: i32 = 259;
     pub(crate) const FB_COD: i32 = 260;
 
-    /// Of a command, not a reason: somebody uses the queue.
+    /// A command was refused because the queue is in use. The `REFUSED_*` values are not MQ reason codes.
     pub(crate) const REFUSED_IN_USE: i32 = 1;
-    /// Likewise: there are messages on it.
+    /// A command was refused because the queue is not empty.
     pub(crate) const REFUSED_NOT_EMPTY: i32 = 2;
-    /// Likewise: there is none.
+    /// A command was refused because the queue does not exist.
     pub(crate) const REFUSED_NOT_FOUND: i32 = 3;
 
     pub(crate) const SEL_INHIBIT_GET: i32 = 9;
@@ -115,7 +115,7 @@ pub(crate) mod value {
     pub(crate) const SEL_OPEN_OUTPUT: i32 = 18;
 }
 
-/// The message descriptor, as far as the model has one.
+/// The message descriptor fields that are modelled.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Md {
     pub(crate) report: i32,
@@ -171,7 +171,7 @@ impl Default for Md {
     }
 }
 
-/// Only what is not initial: a trace of twenty calls has to be read.
+/// Prints only non-default fields, to keep traces readable.
 impl fmt::Debug for Md {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let initial = Self::default();
@@ -189,7 +189,7 @@ impl fmt::Debug for Md {
     }
 }
 
-/// An id for people: text if it is text, else the last bytes.
+/// Formats an id as text if it is printable, and as hexadecimal otherwise.
 pub(crate) struct Short<'a>(pub &'a Id);
 
 impl fmt::Debug for Short<'_> {
@@ -203,16 +203,16 @@ impl fmt::Debug for Short<'_> {
     }
 }
 
-/// What stands before the data that an application gave.
+/// A header that precedes the application data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Header {
-    /// MQXQH.
+    /// An MQXQH.
     Transmission { q: String, qm: String, md: Box<Md> },
-    /// MQDLH.
+    /// An MQDLH.
     DeadLetter { reason: i32, q: String, extension: Option<Extension> },
 }
 
-/// MQMDE behind an MQDLH: what the descriptor of a dead letter does not say.
+/// An MQMDE after an MQDLH. It holds the fields that the dead letter's descriptor omits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Extension {
     pub(crate) group_id: Id,
@@ -243,7 +243,7 @@ impl Data {
     }
 }
 
-/// Bytes of an application; in a trace only what tells them apart.
+/// Application data. Traces show only its first word and its length.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub(crate) struct Body(pub Vec<u8>);
 
@@ -255,7 +255,7 @@ impl fmt::Debug for Body {
     }
 }
 
-/// MQGMO, and what MQGET takes from the descriptor.
+/// The MQGMO, and the descriptor fields that MQGET matches on.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Gmo {
     pub(crate) options: i32,
@@ -266,7 +266,7 @@ pub(crate) struct Gmo {
     pub(crate) group_id: Id,
     pub(crate) seq: i32,
     pub(crate) offset: i32,
-    /// The model's token; 0 is none.
+    /// The model's message token, or 0 for none.
     pub(crate) token: u64,
 }
 
@@ -298,7 +298,7 @@ pub(crate) enum Call {
     Disconnect {
         conn: Conn,
     },
-    /// The client is gone without a word.
+    /// The connection is lost without an MQDISC.
     Lost {
         conn: Conn,
     },
@@ -361,35 +361,35 @@ pub(crate) enum Call {
         name: String,
         purge: bool,
     },
-    /// Time goes on by so many milliseconds.
+    /// Advances the clock by `ms` milliseconds.
     Advance {
         ms: u64,
     },
-    /// The queue manager ends without a word and starts again.
+    /// The queue manager crashes and restarts.
     Crash,
 }
 
-/// What an MQGET showed.
+/// The result of an MQGET.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Got {
     pub(crate) md: Md,
     pub(crate) data: Data,
-    /// Bytes put into the buffer.
+    /// The number of bytes written to the buffer.
     pub(crate) returned: usize,
-    /// DataLength.
+    /// The full message length (DataLength).
     pub(crate) length: usize,
     pub(crate) group_status: u8,
     pub(crate) segment_status: u8,
     pub(crate) token: u64,
     pub(crate) q: String,
-    /// More than one segment was put together: the flags are nobody's.
+    /// Whether several segments were reassembled. If so, the message flags are not compared.
     pub(crate) assembled: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Seen {
     Nothing,
-    /// The call has not ended yet.
+    /// The call has not completed yet.
     Waits,
     Opened {
         hobj: Hobj,
@@ -428,11 +428,12 @@ impl Outcome {
     }
 }
 
-/// Everything that one call brought about: its own end, and the ends of calls that waited.
+/// The effects of one call: its own outcome, and the outcomes of the waiting calls that it completed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
     pub(crate) outcome: Outcome,
     pub(crate) woken: Vec<(Conn, Outcome)>,
-    /// Of a call that failed: all that is wrong with it. Which of it is said first is nowhere written.
+    /// Every reason code that applies to a failed call. Any of them is accepted, because IBM does not
+    /// document which takes precedence.
     pub(crate) also: Vec<i32>,
 }

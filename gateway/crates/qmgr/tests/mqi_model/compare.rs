@@ -1,4 +1,4 @@
-//! Both sides side by side: a call to the model and to the queue manager, and what is said when they differ.
+//! Applies each call to both the model and the queue manager, and reports any difference.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Write;
@@ -9,12 +9,12 @@ use crate::calls::{Call, Gmo, Got, NO_ID, Outcome, Seen, Step};
 use crate::generate::{self, Features, Generator};
 use crate::model::{Kind, Model};
 
-/// A number from the environment.
+/// Reads a number from an environment variable, or returns `default`.
 pub(crate) fn number(name: &str, default: usize) -> usize {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
-/// Changes what came, to see whether the comparison notices.
+/// A hook that alters the actual result, to check that the comparison detects it.
 pub(crate) type Fault<'a> = &'a mut dyn FnMut(&Call, &mut Step);
 
 pub(crate) struct Pair {
@@ -42,7 +42,7 @@ impl Pair {
         }
     }
 
-    /// So many calls of the seed; then everything that is left on the queues is looked at.
+    /// Runs `calls` generated calls, then checks every message left on the queues.
     pub(crate) fn run(&mut self, calls: usize, fault: Fault<'_>) -> Result<(), String> {
         let mut generator = Generator::new(self.seed, self.features);
         let audit_every = number("MQI_MODEL_AUDIT", 1000);
@@ -97,7 +97,7 @@ impl Pair {
         Err(text)
     }
 
-    /// Browses all local queues, on a connection of its own.
+    /// Browses all local queues on a dedicated connection.
     fn audit(&mut self, fault: Fault<'_>) -> Result<(), String> {
         let conn = 99;
         self.step(&Call::Connect { conn }, fault)?;
@@ -129,13 +129,14 @@ impl Pair {
     }
 }
 
-/// A step with what is comparable: the ends of waiting calls by connection, data as far as it was returned.
+/// Normalizes a step for comparison: sorts the woken calls by connection, and truncates data to the returned
+/// length.
 fn shown(mut step: Step) -> Step {
     step.woken.sort_by_key(|(conn, _)| *conn);
     for outcome in step.woken.iter_mut().map(|(_, outcome)| outcome).chain([&mut step.outcome]) {
         match &mut outcome.seen {
             Seen::Got(got) => comparable(got),
-            // Outside of groups what comes back of these is what went in.
+            // For an ungrouped message, these fields only echo the input.
             Seen::Put { group_id, seq, offset, .. } if *group_id == NO_ID => (*seq, *offset) = (1, 0),
             _ => {}
         }
@@ -150,7 +151,7 @@ fn comparable(got: &mut Got) {
     }
     got.data.bytes.0.truncate(got.returned.saturating_sub(header));
     if let Some(crate::calls::Header::Transmission { md, .. }) = &mut got.data.header {
-        // Of version 1: nothing of groups. The context of the date is not modelled.
+        // The MQXQH holds a version 1 descriptor, which has no group fields. The put date is not modelled.
         (md.group_id, md.seq, md.offset, md.flags, md.original_length) = (NO_ID, 1, 0, 0, -1);
     }
     if got.assembled {
@@ -158,7 +159,7 @@ fn comparable(got: &mut Got) {
     }
 }
 
-/// A step in one line.
+/// Formats a step on one line.
 struct Brief<'a>(&'a Step);
 
 impl std::fmt::Debug for Brief<'_> {

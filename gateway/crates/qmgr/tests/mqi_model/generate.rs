@@ -1,5 +1,6 @@
-//! Random calls that make sense often enough: the generator looks into the model to know handles, ids and what is half done, and
-//! prefers the states in which queue managers go wrong (full queues, groups begun, several units at once, deleted queues).
+//! Generates random calls, most of which are valid. The generator inspects the model to find handles, ids and
+//! unfinished work. It favours error-prone states: full queues, incomplete groups, concurrent units of work
+//! and deleted queues.
 
 mod features;
 mod gets;
@@ -13,7 +14,7 @@ pub(crate) use features::Features;
 use world::QM;
 pub(crate) use world::{definitions, settings};
 
-/// xorshift64*: the same seed gives the same calls everywhere.
+/// An xorshift64* generator, so that a seed gives the same calls on every platform.
 #[derive(Clone, Debug)]
 pub(crate) struct Random(u64);
 
@@ -88,7 +89,7 @@ impl Generator {
         let handle = &model.handles[&hobj];
         match self.random.below(1000) {
             0..5 => Call::Disconnect { conn },
-            // A known fault, see `expiry_of_locked`.
+            // Without `expiry_of_locked`, do not advance the clock while a message is locked.
             5..35
                 if !self.features.expiry_of_locked && model.handles.values().any(|h| h.locked.is_some()) =>
             {
@@ -113,7 +114,7 @@ impl Generator {
         }
     }
 
-    /// CLEAR of a queue that nobody uses, if there is one; DELETE of one that was made.
+    /// Generates a CLEAR, or a DELETE of a permanent dynamic queue. Prefers queues that are not in use.
     fn command(&mut self, model: &Model) -> Call {
         let local = |at: &usize| model.objects[*at].def.kind == Kind::Local && !model.objects[*at].deleted;
         let all: Vec<usize> = (0..model.objects.len()).filter(local).collect();
@@ -127,7 +128,7 @@ impl Generator {
         Call::Clear { name }
     }
 
-    /// One of the handles that can do it; now and then one that cannot.
+    /// Picks a handle that was opened with one of `bits`. Occasionally picks any handle, to provoke an error.
     fn handle_for(&mut self, bits: i32, mine: &[Hobj], model: &Model) -> Option<Hobj> {
         if self.features.wrong && self.random.percent(1) {
             return Some(self.random.pick(mine));

@@ -1,9 +1,13 @@
-//! The model test of the queue manager: random MQI calls of several connections, with crashes, against a simple queue manager
-//! in memory that was written from the documents alone. A seed gives the same calls everywhere.
+//! Model test of the queue manager. It runs random MQI calls on several connections, with crashes, and
+//! compares the results with a simple in-memory queue manager that was written from IBM's documentation
+//! alone. A seed gives the same calls on every platform.
 //!
-//! `MQI_MODEL_SEEDS` says how many seeds (20 without), `MQI_MODEL_FIRST` which is the first, `MQI_MODEL_FEATURES` what is on or
-//! off besides what is said in `generate::Features`, `MQI_MODEL_AUDIT` after how many calls all queues are looked at (1,000),
-//! `MQI_MODEL_SHOWN` how many calls are shown of what led to a difference (20).
+//! Environment variables:
+//! - `MQI_MODEL_SEEDS`: the number of seeds (default 20).
+//! - `MQI_MODEL_FIRST`: the first seed (default 1).
+//! - `MQI_MODEL_FEATURES`: features to enable or disable; see `generate::Features`.
+//! - `MQI_MODEL_AUDIT`: the number of calls between checks of all queues (default 1,000).
+//! - `MQI_MODEL_SHOWN`: the number of preceding calls to print for a mismatch (default 20).
 
 #![allow(
     clippy::unwrap_used,
@@ -24,7 +28,7 @@ use compare::{Pair, number};
 use generate::{Features, Generator};
 use model::Model;
 
-/// The model by itself: every call has an answer, and the interesting answers occur.
+/// Runs the model alone, to check that it handles every call and that the interesting reason codes occur.
 #[test]
 fn the_generator_reaches_what_it_aims_at() {
     let mut seen = std::collections::BTreeMap::<i32, usize>::new();
@@ -47,13 +51,13 @@ fn the_generator_reaches_what_it_aims_at() {
     }
 }
 
-/// Seeds of this run: `MQI_MODEL_SEEDS` of them, 20 without.
+/// Returns the seeds to run: `MQI_MODEL_SEEDS` of them, starting at `MQI_MODEL_FIRST`.
 fn seeds() -> std::ops::RangeInclusive<u64> {
     let (first, count) = (number("MQI_MODEL_FIRST", 1) as u64, number("MQI_MODEL_SEEDS", 20) as u64);
     first..=first + count - 1
 }
 
-/// What is on: `Features::NOW`, changed by `MQI_MODEL_FEATURES`.
+/// Returns `Features::NOW` with the changes from `MQI_MODEL_FEATURES`.
 fn features() -> Features {
     Features::NOW.changed(&std::env::var("MQI_MODEL_FEATURES").unwrap_or_default())
 }
@@ -70,10 +74,11 @@ fn hundred_thousand_calls() {
     }
 }
 
-/// Falsifies a step if it fits.
+/// Corrupts a step if the fault applies to it, and returns whether it did.
 type Plant = Box<dyn FnMut(&Call, &mut Step) -> bool>;
 
-/// Faults of a kind that the comparison must not pass over: each falsifies the first outcome that it fits.
+/// The comparison must detect each kind of injected fault. Each fault corrupts the first outcome to which it
+/// applies.
 #[test]
 fn the_model_finds_planted_faults() {
     let mut plants: Vec<(&str, Plant)> = vec![

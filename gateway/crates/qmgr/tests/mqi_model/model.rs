@@ -1,5 +1,5 @@
-//! The simplest possible queue manager in memory, from what IBM documents of MQ. No
-//! index, no cleverness: every question is a walk over everything. It knows nothing of the crate that it is compared with.
+//! A minimal in-memory queue manager, written from IBM's MQ documentation. It has no indexes, so every query
+//! is a linear scan. It shares no code with the crate under test.
 
 mod checks;
 mod get;
@@ -31,26 +31,26 @@ pub(crate) struct Settings {
     pub(crate) default_xmitq: String,
 }
 
-/// Who may see a message.
+/// The transactional state of a message, which determines its visibility.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
     Available,
     PutBy(Conn),
     GotBy(Conn),
-    /// Put and retrieved in the same unit of work.
+    /// The message was put and then retrieved in the same unit of work.
     PutAndGotBy(Conn),
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Message {
-    /// Order of arrival on all queues; the model's token.
+    /// The arrival number across all queues. It also serves as the message token.
     pub(crate) serial: u64,
     pub(crate) md: Md,
     pub(crate) data: Data,
     pub(crate) state: State,
     pub(crate) expires: Option<u64>,
     pub(crate) locked_by: Option<Hobj>,
-    /// Whose co-operative mark it is, and until when.
+    /// The handle that set the cooperative browse mark, and the time at which the mark expires.
     pub(crate) marked: Option<(Hobj, u64)>,
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct Object {
     pub(crate) deleted: bool,
 }
 
-/// What of a message its receiver may pass on.
+/// The context fields that the receiver of a message can pass on.
 #[derive(Clone, Debug)]
 pub(crate) struct Context {
     pub(crate) user: String,
@@ -76,17 +76,17 @@ pub(crate) struct Handle {
     pub(crate) conn: Conn,
     pub(crate) resolved: Resolved,
     pub(crate) options: i32,
-    /// This handle made the dynamic queue.
+    /// Whether this handle created the dynamic queue.
     pub(crate) creator: bool,
-    /// Place of the browse cursor, and the message that it was put on.
+    /// The browse cursor: the sort key of the message under it, which includes that message's serial number.
     pub(crate) cursor: Option<(i32, u64)>,
-    /// The place to go on from in logical order: of the first message of the group browsed last.
+    /// The position from which a logical-order browse continues: the first message of the last browsed group.
     pub(crate) logical_cursor: Option<(i32, u64)>,
     pub(crate) cursor_logical: bool,
     pub(crate) locked: Option<u64>,
     pub(crate) marks: Vec<u64>,
     pub(crate) saved: Option<Context>,
-    /// `putting` and `getting` as they were before the unit of work touched them.
+    /// The values of `putting` and `getting` before the current unit of work changed them.
     pub(crate) before_unit: Option<(Option<Progress>, Option<Progress>)>,
     pub(crate) putting: Option<Progress>,
     pub(crate) getting: Option<Progress>,
@@ -115,7 +115,7 @@ pub(crate) struct Model {
     pub(crate) conns: BTreeMap<Conn, Connection>,
     pub(crate) handles: BTreeMap<Hobj, Handle>,
     pub(crate) waiters: Vec<Waiter>,
-    /// Other reasons for which the call could have failed as well.
+    /// Every reason code with which the current call could fail.
     also: Vec<i32>,
     next_serial: u64,
     next_id: u64,
@@ -123,7 +123,7 @@ pub(crate) struct Model {
     next_dynamic: u64,
 }
 
-/// User and program of a connection, as its messages show them.
+/// Returns the user id that appears in a connection's messages.
 pub(crate) fn user_of(conn: Conn) -> String {
     format!("user{conn}")
 }
@@ -220,8 +220,8 @@ impl Model {
         self.handles.get(&hobj).ok_or(2019)
     }
 
-    /// Everything of a queue that has to wait on nobody: CURDEPTH counts puts in doubt, and not gets in doubt (what IBM
-    /// documents of CurrentQDepth).
+    /// Returns CURDEPTH, which includes uncommitted puts and excludes uncommitted gets, as IBM documents for
+    /// CurrentQDepth.
     pub(crate) fn depth(&self, object: usize) -> usize {
         self.objects[object]
             .messages
@@ -230,14 +230,14 @@ impl Model {
             .count()
     }
 
-    /// CURDEPTH of all queues that have messages.
+    /// Returns the CURDEPTH of each non-empty queue.
     pub(crate) fn depths(&self) -> BTreeMap<String, usize> {
         let there = self.objects.iter().enumerate().filter(|(_, object)| !object.deleted);
         let depths = there.map(|(index, object)| (object.def.name.clone(), self.depth(index)));
         depths.filter(|(_, depth)| *depth > 0).collect()
     }
 
-    /// Messages in doubt of a connection, on all queues.
+    /// Returns the number of a connection's uncommitted puts and gets, across all queues.
     pub(crate) fn uncommitted(&self, conn: Conn) -> usize {
         let calls = |m: &Message| match m.state {
             State::PutBy(by) | State::GotBy(by) if by == conn => 1,
@@ -247,7 +247,7 @@ impl Model {
         self.objects.iter().flat_map(|object| &object.messages).map(calls).sum()
     }
 
-    /// The order of a queue: by priority and arrival, or by arrival alone (MSGDLVSQ).
+    /// Returns a message's sort key: priority and arrival, or arrival alone, depending on MSGDLVSQ.
     pub(crate) fn key(&self, object: usize, message: &Message) -> (i32, u64) {
         let fifo = self.objects[object].def.fifo;
         (if fifo { 0 } else { 9 - message.md.priority.min(9) }, message.serial)

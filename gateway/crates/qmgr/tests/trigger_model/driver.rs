@@ -1,4 +1,4 @@
-//! The queue manager under test, driven by the model's steps, with a store in memory that restarts.
+//! Runs the model's steps against the real queue manager, with a restartable in-memory store.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -21,12 +21,12 @@ pub(crate) struct Driver {
     now: Now,
     next: u64,
     conns: BTreeMap<usize, ConnId>,
-    /// Handles open for input, by connection and queue.
+    /// The handles that are open for input, each with its connection and queue.
     inputs: Vec<((usize, usize), i32)>,
     replies: Vec<(CallId, Reply)>,
 }
 
-/// A connection of its own, which looks and takes nothing.
+/// A dedicated connection that only browses.
 const LOOKS: usize = usize::MAX;
 
 impl Driver {
@@ -102,7 +102,7 @@ impl Driver {
         }
     }
 
-    /// Does the step. Says whether it was done.
+    /// Applies a step, and returns whether it succeeded.
     pub(crate) fn apply(&mut self, step: Step) -> bool {
         match step {
             Step::Open { conn, queue } => {
@@ -173,7 +173,8 @@ impl Driver {
         true
     }
 
-    /// As the model says it; none of a queue that cannot be looked at since its gets are inhibited.
+    /// Returns the trigger messages in the same form as the model. An entry is `None` if its queue cannot be
+    /// browsed because gets are inhibited.
     pub(crate) fn trigger_messages(&mut self) -> Vec<Option<Vec<usize>>> {
         [INIT1, INIT2, DEAD].map(|queue| self.told_on(queue)).to_vec()
     }
@@ -192,7 +193,7 @@ impl Driver {
                         .body(got.id, got.place)
                         .read()
                         .expect("a record");
-                    // A dead letter has its header in front.
+                    // Read the MQTM from the end, because a dead letter has a header before it.
                     if record.body.len() >= 684 {
                         let tm = &record.body[record.body.len() - 684..];
                         let tm = Mqtm::decode(&mut Reader::new(tm, Coding::NATIVE)).expect("an MQTM");
@@ -209,7 +210,7 @@ impl Driver {
         (!inhibited).then_some(told)
     }
 
-    /// What `explain-trigger` says of each queue's next message.
+    /// Returns, for each queue, whether `explain-trigger` predicts that the next message will trigger.
     pub(crate) fn next_triggers(&mut self) -> Vec<bool> {
         let now = self.now;
         let mut explained = |name: &&str| {
@@ -221,7 +222,7 @@ impl Driver {
         QUEUES.iter().map(&mut explained).collect()
     }
 
-    /// Which queues have TRIGGER.
+    /// Returns, for each queue, whether TRIGGER is set.
     pub(crate) fn armed(&mut self) -> Vec<bool> {
         let armed = |name: &&str| {
             let Outcome::Displayed(objects) = self.mqsc(&format!("DISPLAY QLOCAL({name}) TRIGGER")) else {

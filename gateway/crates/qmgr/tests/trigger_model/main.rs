@@ -1,5 +1,6 @@
-//! Triggering against a model that was written from IBM's description alone: whatever programs, administrators and crashes do, there
-//! are exactly the trigger messages that it says, and `explain-trigger` says them before.
+//! Model test of triggering, against a model that was written from IBM's documentation alone. For any
+//! sequence of calls, commands and crashes, the trigger messages must match the model's, and
+//! `explain-trigger` must predict them.
 
 #![allow(
     clippy::unwrap_used,
@@ -18,7 +19,7 @@ use model::{Change, DEAD, INIT1, INIT2, Model, QUEUES, Step, Type};
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
 
-/// Mostly queues of applications, but any.
+/// Picks any queue, favouring the application queues.
 fn queue() -> impl Strategy<Value = usize> {
     prop_oneof![4 => 0..3_usize, 1 => 0..QUEUES.len()]
 }
@@ -69,7 +70,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// `MQE_TESTS=full` tries a hundred times as many.
+/// Returns the number of test cases, which is 100 times higher with `MQE_TESTS=full`.
 fn cases() -> u32 {
     if std::env::var("MQE_TESTS").is_ok_and(|tests| tests == "full") { 10_000 } else { 100 }
 }

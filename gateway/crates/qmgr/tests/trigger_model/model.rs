@@ -1,9 +1,9 @@
-//! Triggering as IBM describes it, in the plainest way: lists, and counting by looking at everything. It shares nothing
-//! with the queue manager, and was written from the text.
+//! A minimal model of triggering, using plain lists and linear scans. It was written from IBM's documentation
+//! and shares no code with the queue manager.
 
 use std::collections::BTreeSet;
 
-/// What is done to the queue manager. Names are small numbers: of connections, and of queues by [`QUEUES`].
+/// An operation on the queue manager. Connections are small numbers, and queues are indexes into [`QUEUES`].
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Step {
     Open {
@@ -35,7 +35,7 @@ pub(crate) enum Step {
     Back {
         conn: usize,
     },
-    /// The connection is cut: its unit of work is backed out, its handles are closed.
+    /// The connection is lost, which backs out its unit of work and closes its handles.
     Lost {
         conn: usize,
     },
@@ -74,14 +74,14 @@ pub(crate) enum Type {
     Depth,
 }
 
-/// Applications put to the first three; the next two are initiation queues, the second one of them a very short one; the last
-/// one is the dead-letter queue.
+/// The queues: three for applications, two initiation queues (the second with a very small MAXDEPTH), and the
+/// dead-letter queue.
 pub(crate) const QUEUES: [&str; 6] = ["APP1", "APP2", "XMIT", "INIT1", "INIT2", "DEAD"];
 pub(crate) const XMIT: usize = 2;
 pub(crate) const INIT1: usize = 3;
 pub(crate) const INIT2: usize = 4;
 pub(crate) const DEAD: usize = 5;
-/// MAXDEPTH of the short one.
+/// The MAXDEPTH of `INIT2`.
 pub(crate) const SHORT: usize = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -95,7 +95,7 @@ enum State {
 struct Message {
     priority: u8,
     state: State,
-    /// For a trigger message: of which queue it tells.
+    /// For a trigger message, the queue that caused it.
     about: Option<usize>,
 }
 
@@ -115,12 +115,12 @@ struct Queue {
     get: bool,
     put: bool,
     init_q: Option<usize>,
-    /// Whether PROCESS names a process; that one may be deleted.
+    /// Whether the queue's PROCESS attribute is set. The process itself may have been deleted.
     process: bool,
     last: Option<u64>,
 }
 
-/// A trigger message in a unit of work.
+/// A trigger message that is waiting for its unit of work to end.
 #[derive(Debug, Clone, Copy)]
 struct Pending {
     conn: usize,
@@ -132,7 +132,7 @@ struct Pending {
 #[derive(Debug, Clone)]
 pub(crate) struct Model {
     queues: Vec<Queue>,
-    /// Connection and queue of each handle that is open for input.
+    /// The connection and queue of each handle that is open for input.
     inputs: Vec<(usize, usize)>,
     pending: Vec<Pending>,
     process: bool,
@@ -175,7 +175,8 @@ impl Model {
         }
     }
 
-    /// For each queue that holds trigger messages: of which queues they tell, in order.
+    /// Returns the trigger messages on `INIT1`, `INIT2` and `DEAD` in order, each as the queue that caused
+    /// it.
     pub(crate) fn trigger_messages(&self) -> Vec<Vec<usize>> {
         let there = |message: &&Message| message.state == State::There;
         let told =
@@ -183,12 +184,12 @@ impl Model {
         [INIT1, INIT2, DEAD].into_iter().map(|queue| told(&self.queues[queue])).collect()
     }
 
-    /// Which queues have TRIGGER.
+    /// Returns, for each queue, whether TRIGGER is set.
     pub(crate) fn armed(&self) -> Vec<bool> {
         self.queues.iter().map(|queue| queue.trigger).collect()
     }
 
-    /// For each queue, whether one more message of priority 0 would make a trigger message.
+    /// Returns, for each queue, whether one more message of priority 0 would trigger.
     pub(crate) fn next_triggers(&self) -> Vec<bool> {
         let next = |queue| {
             let before = self.qualifying(queue);
@@ -198,14 +199,14 @@ impl Model {
         (0..QUEUES.len()).map(next).collect()
     }
 
-    /// Does the step. Says whether it can be done: if not, nothing is.
+    /// Applies a step. Returns `false`, and changes nothing, if the step is not possible.
     pub(crate) fn apply(&mut self, step: Step) -> bool {
         match step {
             Step::Open { conn, queue } => {
                 let first = !self.inputs.iter().any(|(_, open)| *open == queue);
                 self.inputs.push((conn, queue));
                 if first {
-                    // C13c
+                    // The first open of an initiation queue for input can trigger every queue that uses it.
                     for other in 0..self.queues.len() {
                         if self.queues[other].init_q == Some(queue) {
                             self.event(other);
@@ -238,7 +239,8 @@ impl Model {
             Step::Lost { conn } => {
                 let closed =
                     self.inputs.iter().filter(|(who, _)| *who == conn).map(|(_, queue)| *queue).collect();
-                // Whatever comes of it, this connection reads no more.
+                // Close the inputs first, so that this connection does not count as a reader for the
+                // resulting triggers.
                 self.inputs.retain(|(who, _)| *who != conn);
                 self.back(conn);
                 self.closed(&closed);
@@ -264,7 +266,7 @@ impl Model {
         true
     }
 
-    /// 6.5: for FIRST and DEPTH the trigger message comes with a back-out too.
+    /// Delivers the unit's trigger messages. For FIRST and DEPTH, they are delivered even after a backout.
     fn end_unit(&mut self, conn: usize, committed: bool) {
         let (ended, others): (Vec<Pending>, Vec<_>) =
             self.pending.iter().partition(|pending| pending.conn == conn);
@@ -283,7 +285,7 @@ impl Model {
         self.end_unit(conn, false);
     }
 
-    /// C12
+    /// Evaluates triggering after a close. The last close for input can trigger, except with TRIGTYPE(EVERY).
     fn closed(&mut self, queues: &BTreeSet<usize>) {
         for queue in queues {
             let open = self.inputs.iter().any(|(_, open)| open == queue);
@@ -322,7 +324,7 @@ impl Model {
         let Some(at) = messages.iter().position(|m| is_visible(m) && Some(m.priority) == highest) else {
             return false;
         };
-        // A unit's own put is gone after both a commit and a backout.
+        // A unit's own put that it retrieves is removed by both a commit and a backout.
         if in_unit && messages[at].state == State::There {
             messages[at].state = State::GotBy(conn);
         } else {
@@ -345,14 +347,14 @@ impl Model {
             Change::InitQ(init_q) => queue.init_q = init_q,
             Change::Process(named) => queue.process = named,
         }
-        // C13a, C13b
+        // Enabling triggering, changing its criteria or enabling gets can trigger.
         let turned = queue.trigger && before != (queue.trigger, queue.kind, queue.priority, queue.depth);
         if turned || (!got && queue.get) {
             self.event(number);
         }
     }
 
-    /// Messages that are on a queue: puts count at once, and so do gets.
+    /// Returns the queue's depth, which includes uncommitted puts and excludes uncommitted gets.
     fn on_queue(&self, queue: usize) -> usize {
         self.queues[queue].messages.iter().filter(|message| !matches!(message.state, State::GotBy(_))).count()
     }
@@ -363,14 +365,15 @@ impl Model {
         on_queue.filter(|message| message.priority >= queue.priority).count() as u64
     }
 
-    /// Qualifying messages before and after.
+    /// Adds a message, and returns the number of qualifying messages before and after.
     fn add(&mut self, queue: usize, message: Message) -> (u64, u64) {
         let before = self.qualifying(queue);
         self.queues[queue].messages.push(message);
         (before, self.qualifying(queue))
     }
 
-    /// C2, C3 and C11 of a put, and the rest.
+    /// Returns `true` if a put triggers. Checks the priority, the message count and TRIGINT, then the
+    /// remaining conditions.
     fn put_fires(&self, number: usize, priority: u8, before: u64, after: u64) -> bool {
         let queue = &self.queues[number];
         let count = match queue.kind {
@@ -405,7 +408,8 @@ impl Model {
         self.qualifying(queue) >= least
     }
 
-    /// 6.4: what is no put makes one trigger message, however many wait.
+    /// Evaluates an event other than a put. It generates at most one trigger message, however many messages
+    /// are waiting.
     fn event(&mut self, queue: usize) {
         if self.c5(queue) && self.c4(queue) {
             self.event_after_close(queue);
@@ -420,7 +424,8 @@ impl Model {
         }
     }
 
-    /// The moment of the trigger message: TRIGINT counts from here, and DEPTH turns itself off.
+    /// Records that a trigger message was generated. This restarts TRIGINT, and sets NOTRIGGER for
+    /// TRIGTYPE(DEPTH).
     fn generated(&mut self, queue: usize) {
         self.queues[queue].last = Some(self.now);
         if self.queues[queue].kind == Type::Depth {
@@ -428,15 +433,16 @@ impl Model {
         }
     }
 
-    /// Trigger messages, each about a queue and for an initiation queue. They were generated already (6.5), so they come before
-    /// those that their dead letters make.
+    /// Delivers trigger messages, each given as (triggered queue, initiation queue). They are already
+    /// generated, so they precede any that their dead letters cause.
     fn deliver(&mut self, generated: impl IntoIterator<Item = (usize, usize)>) {
         let mut seconds = Vec::new();
         for (about, init_q) in generated {
             if self.initiate(about, init_q) || !self.queues[DEAD].put {
                 continue;
             }
-            // 6.6: to the dead-letter queue, which may trigger in turn, once.
+            // Dead-letter the trigger message. This can trigger the dead-letter queue, but does not recurse
+            // further.
             let (before, after) = self.add(DEAD, Message::about(about));
             if self.put_fires(DEAD, 0, before, after) {
                 self.generated(DEAD);
@@ -448,7 +454,7 @@ impl Model {
         }
     }
 
-    /// Whether the initiation queue took the trigger message.
+    /// Puts a trigger message on an initiation queue, and returns whether it was accepted.
     fn initiate(&mut self, about: usize, init_q: usize) -> bool {
         let full = init_q == INIT2 && self.on_queue(init_q) >= SHORT;
         let takes = self.queues[init_q].put && !full;

@@ -1,5 +1,5 @@
-//! The configurations of `tests/cases/trigger`, as administrators write them: what the queue manager does with each. What trigger
-//! monitors and channels do with that is theirs.
+//! Runs the administrator scripts in `tests/cases/trigger` and checks what the queue manager does with each.
+//! Trigger monitors and channels are tested elsewhere.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use mqsc::Outcome;
 
 use super::*;
 
-/// A queue manager to which the script was applied, with a monitor on each of these initiation queues.
+/// Creates a queue manager from `script`, with a trigger monitor on each initiation queue in `read`.
 fn case(script: &str, read: &[&str]) -> World {
     let mut qm = Qm::new();
     apply(&mut qm, script);
@@ -40,7 +40,7 @@ impl World {
         }
     }
 
-    /// The trigger messages that have come, each as the texts of its fields.
+    /// Drains the initiation queue and returns the text fields of each trigger message.
     fn fields(&mut self) -> Vec<[String; 6]> {
         let fields = |(_, tm): (Mqmd, Mqtm)| {
             let texts =
@@ -51,7 +51,7 @@ impl World {
         self.trigger_messages().into_iter().map(fields).collect()
     }
 
-    /// What speaks against a trigger message for the queue, and what was found.
+    /// Returns the unmet condition that prevents the queue from triggering, and its explanation.
     fn diagnosis(&mut self, queue: &str) -> (Option<Condition>, String) {
         let now = self.qm.now;
         let explained = self.qm.qm.explain_trigger(now, QName::new(queue).unwrap()).unwrap();

@@ -1,4 +1,4 @@
-//! One condition a test, and the put that just fails it.
+//! Tests each trigger condition in isolation, with a put that meets it and one that narrowly fails it.
 
 use super::*;
 

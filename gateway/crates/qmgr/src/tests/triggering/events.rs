@@ -1,4 +1,4 @@
-//! What else makes trigger messages, and what just does not.
+//! Tests of the other causes of trigger messages: TRIGINT, closes, opens and attribute changes.
 
 use mq_wire::*;
 use mqsc::Attribute;

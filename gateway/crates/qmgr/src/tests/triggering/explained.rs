@@ -1,9 +1,9 @@
-//! `explain-trigger` on queues that were set up wrongly: it finds each mistake, and what it says to do helps.
+//! Tests that `explain-trigger` finds each misconfiguration, and that its advice fixes it.
 
 use super::*;
 
-/// Q is altered (`mistake`), one message waits and triggered nothing; then that condition is found not to hold, and the
-/// command that repairs it is part of the advice.
+/// Applies the MQSC command `mistake` and checks that a put does not trigger. The explanation must name
+/// `condition` and advise `repair`, which must restore triggering.
 fn check(mistake: &str, condition: Condition, repair: &str) {
     let mut world = world("TRIGTYPE(EVERY)");
     let put = |world: &mut World| {

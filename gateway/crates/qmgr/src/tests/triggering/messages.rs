@@ -1,4 +1,4 @@
-//! What a trigger message is, and what becomes of it.
+//! Tests of the contents of trigger messages, and of their handling when they cannot be delivered.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Trigger messages and units of work.
+//! Tests of trigger messages within units of work.
 
 use super::*;
 

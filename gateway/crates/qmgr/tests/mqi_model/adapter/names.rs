@@ -1,5 +1,6 @@
-//! What the model and the queue manager call the same thing: ids, tokens and dynamic queues that either of them made. A pair is
-//! learnt when both first show it, at the same place; from then on only the same pair will do.
+//! Maps the ids, tokens and dynamic queue names that the model generates to those that the queue manager
+//! generates. A pair is learned when both sides first return it in the same field, and must match from then
+//! on.
 
 use std::collections::BTreeMap;
 
@@ -17,18 +18,18 @@ pub(crate) struct Names {
     queues_back: BTreeMap<String, String>,
 }
 
-/// Whether the model made this id.
+/// Returns `true` if the model generated this id.
 fn made(id: &Id) -> bool {
     id.starts_with(b"made.")
 }
 
 impl Names {
-    /// The queue manager's id for one of the model.
+    /// Translates a model id to the queue manager's id.
     pub(crate) fn id(&self, id: &Id) -> Id {
         self.ids.get(id).copied().unwrap_or(*id)
     }
 
-    /// The model's id for one of the queue manager, where the model has `expected`.
+    /// Translates a queue manager id to the model's id. A newly generated id is paired with `expected`.
     pub(crate) fn id_back(&mut self, id: Id, expected: &Id) -> Id {
         if let Some(known) = self.ids_back.get(&id) {
             return *known;
@@ -41,7 +42,7 @@ impl Names {
         id
     }
 
-    /// Whether the queue manager has shown what the model calls so.
+    /// Returns `true` if the model's id can be translated.
     pub(crate) fn knows_id(&self, id: &Id) -> bool {
         !made(id) || self.ids.contains_key(id)
     }
@@ -75,7 +76,7 @@ impl Names {
         self.queues.get(name).map_or(name, String::as_str)
     }
 
-    /// The model's name for a queue of the queue manager, or the same.
+    /// Returns the model's name for a queue, or `name` itself if it is not mapped.
     pub(crate) fn known_queue(&self, name: String) -> String {
         self.queues_back.get(&name).cloned().unwrap_or(name)
     }

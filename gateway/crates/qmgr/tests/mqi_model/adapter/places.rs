@@ -1,5 +1,5 @@
-//! Where messages lie, as compaction would have it: the queue manager is told new places, and has to name the newest one
-//! wherever it names one, while the store in memory leaves everything where it is.
+//! Simulates compaction. The queue manager is given new locations and must always use the latest one, while
+//! the in-memory store leaves every record where it was written.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use store::{Id, Kill, Moved, Op, Place, RecoveredMessage};
 
 #[derive(Debug, Clone, Copy)]
 struct Lies {
-    /// The last move; one that led nowhere if there was none.
+    /// The most recent move. Its source and destination are equal if the message has not moved.
     moved: Moved,
     real: Place,
 }
@@ -16,13 +16,13 @@ struct Lies {
 #[derive(Debug, Default)]
 pub(crate) struct Places {
     live: BTreeMap<Id, Lies>,
-    /// Those that died in this step, which are still to be read.
+    /// Messages deleted in this step, which may still have to be read.
     dead: BTreeMap<Id, Lies>,
     moves: u32,
 }
 
 impl Places {
-    /// After a start.
+    /// Records the locations of the messages that `store` recovered.
     pub(crate) fn of(store: &MemStore) -> Self {
         let found = store.recovered().messages.into_iter().map(|message| {
             let RecoveredMessage { id, owner, order, priority, place, .. } = message;
@@ -32,7 +32,7 @@ impl Places {
         Self { live: found.collect(), ..Self::default() }
     }
 
-    /// What comes and what dies; a death names the place where the message lies now.
+    /// Tracks written and deleted messages, and asserts that each deletion refers to the current location.
     pub(crate) fn note(&mut self, ops: &[Op]) {
         for op in ops {
             let kills: &[Kill] = match op {
@@ -59,14 +59,15 @@ impl Places {
         self.dead.clear();
     }
 
-    /// Where the store has a message that the queue manager says to lie there.
+    /// Asserts that `place` is the message's current simulated location, and returns its actual location in
+    /// the store.
     pub(crate) fn real(&self, id: Id, place: Place) -> Place {
         let lies = self.live.get(&id).or_else(|| self.dead.get(&id)).expect("a message that is there");
         assert_eq!(place, lies.moved.to, "{id}: an old place");
         lies.real
     }
 
-    /// Every second message moves.
+    /// Moves every second message, and calls `tell` for each move.
     pub(crate) fn compact(&mut self, mut tell: impl FnMut(&Moved)) {
         self.moves += 1;
         for (id, lies) in &mut self.live {

@@ -1,4 +1,4 @@
-//! Answers of the queue manager in the model's words.
+//! Translates the queue manager's responses into the model's outcomes.
 
 use bytes::Bytes;
 use mq_wire::{Coding, FormatName, Mqdlh, Mqmd, Mqmde, Mqxqh, Reader};
@@ -145,7 +145,7 @@ impl Engine {
         }
     }
 
-    /// The data, with the header that the descriptor names read.
+    /// Splits a body into the header that the descriptor's format names, and the application data.
     fn data_back(&mut self, md: &Mqmd, body: Bytes, expected: &Data) -> Data {
         let mut reader = Reader::new(&body, Coding::NATIVE);
         let (header, length) = match md.format.text().as_str() {

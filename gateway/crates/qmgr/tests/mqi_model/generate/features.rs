@@ -1,18 +1,20 @@
-//! What the calls of a run may be about.
+//! Switches that select which features the generated calls exercise.
 
 macro_rules! features {
     ($($name:ident $on:literal, $what:literal;)+) => {
-        /// What may occur; a queue manager in building is compared without what it does not have yet.
+        /// The features that a run may exercise. Features that the queue manager does not implement can be
+        /// turned off.
         #[derive(Clone, Copy, Debug)]
         pub(crate) struct Features { $(#[doc = $what] pub(crate) $name: bool,)+ }
 
         impl Features {
-            /// Everything that the model has.
+            /// All features that the model implements.
             pub(crate) const ALL: Self = Self { $($name: true,)+ };
-            /// What the queue manager has.
+            /// The features that the queue manager implements.
             pub(crate) const NOW: Self = Self { $($name: $on,)+ };
 
-            /// `NOW` with those changed that are named: `groups` or `+groups` on, `-groups` off, `all` all on.
+            /// Applies a list of changes: `groups` or `+groups` enables a feature, `-groups` disables it, and
+            /// `all` enables every feature.
             pub(crate) fn changed(mut self, text: &str) -> Self {
                 for word in text.split([',', ' ']).filter(|word| !word.is_empty()) {
                     let on = !word.starts_with('-');

@@ -1,4 +1,4 @@
-//! MQGET in all its forms.
+//! Generates MQGET calls in all their forms.
 
 use super::{Generator, id};
 use crate::calls::value::*;
@@ -49,7 +49,8 @@ impl Generator {
         if !under {
             self.matches(&mut gmo, model, handle.resolved.object);
             self.grouping(&mut gmo, handle);
-            // How many that browse are woken beside one that takes is unpredictable, says IBM.
+            // IBM leaves it unspecified how many browsers wake along with a destructive get, so do not let
+            // both kinds wait on one queue.
             let takes = |gmo: &Gmo| gmo.options & GMO_BROWSES == 0 || gmo.options & GMO_LOCK != 0;
             let on_it = |hobj: &Hobj| model.handles[hobj].resolved.object == handle.resolved.object;
             let mixed = model.waiters.iter().any(|w| on_it(&w.hobj) && takes(&w.gmo) != takes(&gmo));
@@ -127,7 +128,7 @@ impl Generator {
         }
     }
 
-    /// Logical order and its relatives, with match options that go with them.
+    /// Adds logical order and the related group options, and keeps the match options compatible with them.
     fn grouping(&mut self, gmo: &mut Gmo, handle: &Handle) {
         if !self.features.logical || gmo.options & GMO_MARKS != 0 {
             return;
@@ -140,7 +141,7 @@ impl Generator {
         let logical = self.random.percent(chance);
         if if next && self.random.percent(95) { handle.cursor_logical } else { logical } {
             gmo.options |= GMO_LOGICAL_ORDER;
-            // Within a group the next message is given: there is nothing to match (2247).
+            // Within a group the next message is already determined, so match options would fail with 2247.
             gmo.matches &= if unfinished.is_some() { 0 } else { MO_GROUP_ID };
             if let Some(progress) = unfinished.filter(|_| !browse && !self.random.percent(1)) {
                 gmo.options &= !(GMO_SYNCPOINT | GMO_NO_SYNCPOINT | GMO_IF_PERSISTENT);

@@ -1,11 +1,11 @@
-//! MQPUT and MQPUT1.
+//! Generates MQPUT and MQPUT1 calls.
 
 use super::{Features, Generator, id};
 use crate::calls::value::*;
 use crate::calls::{Body, Call, Conn, Hobj, Md};
 use crate::model::Model;
 
-/// What is wrong with a put.
+/// The error to inject into a put.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Wrong {
     Nothing,
@@ -64,7 +64,8 @@ impl Generator {
         md
     }
 
-    /// A member of a group, or a segment, in no order. No group has two of a number: nobody says which of them is meant.
+    /// Makes the message a random group member or segment. Skips positions that are already taken, because it
+    /// is unspecified which duplicate a get returns.
     fn member(&mut self, md: &mut Md, data: &mut Vec<u8>, model: &Model) {
         let number = self.counter / 20;
         let segments = self.features.segments && self.random.percent(20);
@@ -122,7 +123,8 @@ impl Generator {
         options
     }
 
-    /// What may be wrong with a put, if anything: only one thing, since which of two is said first is nowhere written.
+    /// Chooses an error to inject into a put, if any. A put gets at most one, because IBM does not document
+    /// which of two is reported.
     fn wrong_of_put(&mut self, conn: Conn, path: &[usize], model: &Model) -> Wrong {
         let trouble = |index: &usize| {
             let object = &model.objects[*index];
@@ -152,8 +154,8 @@ impl Generator {
         let unfinished = handle.putting.as_ref().filter(|progress| progress.unfinished());
         let on_groups = model.objects[handle.resolved.object].def.name == "Q.GROUPS";
         if let Some(progress) = unfinished.filter(|p| p.logical && grouping && self.random.percent(88)) {
-            // A back-out can lead a handle to a place of which there is a message already, and no group has two of a number,
-            // no message segments that overlap.
+            // A backout can rewind the handle to a position that already has a message. Close the handle in
+            // that case, to avoid duplicate sequence numbers and overlapping segments.
             let next = match progress.in_message {
                 true => (progress.seq, progress.next_offset),
                 false => (progress.seq + 1, 0),
@@ -246,7 +248,7 @@ impl Generator {
             None => Wrong::Nothing,
         };
         let mut md = self.md(wrong == Wrong::Md);
-        // The report would have the transmission header in its data, which the model does not know.
+        // An expiry report would include the transmission header in its data, which is not modelled.
         if resolved.as_ref().is_some_and(|resolved| resolved.remote.is_some()) {
             md.report &= !RO_EXPIRATION_FULL;
         }

@@ -1,11 +1,12 @@
-//! The queue manager and the queues of the test: small depths, one of each kind.
+//! The queue manager settings and queues for the model test. There is a queue of each kind, and depth limits
+//! are small.
 
 use crate::model::{Definition, Kind, PERMANENT, Settings, TEMPORARY};
 
 pub(crate) const QM: &str = "QM1";
 pub(crate) const QM_OTHER: &str = "QM2";
 
-/// The queue manager of the test.
+/// Returns the queue manager's attributes.
 pub(crate) fn settings() -> Settings {
     Settings {
         name: QM.to_owned(),
@@ -18,7 +19,7 @@ pub(crate) fn settings() -> Settings {
     }
 }
 
-/// The queues of the test.
+/// Returns the queue definitions.
 pub(crate) fn definitions() -> Vec<Definition> {
     let local = |name: &str, max_depth: usize| Definition { max_depth, ..Definition::new(name, Kind::Local) };
     let model = |name: &str, dynamic: u8| Definition {

@@ -1,11 +1,12 @@
-//! What can be wrong with a put: everything that is, not only the first, since no document says in which order it is looked at.
+//! Validates puts. Each check returns all errors rather than the first, because IBM does not document the
+//! order of the checks.
 
 use super::{Context, Handle, Model, Resolved, TEMPORARY};
 use crate::calls::value::*;
 use crate::calls::{Conn, Hobj, Md};
 
 impl Model {
-    /// Two of a kind.
+    /// Returns 2046 if mutually exclusive options are combined.
     pub(crate) fn put_option_faults(options: i32) -> Vec<i32> {
         let syncpoints = options & (PMO_SYNCPOINT | PMO_NO_SYNCPOINT);
         if syncpoints.count_ones() > 1 || (options & PMO_CONTEXTS).count_ones() > 1 {
@@ -15,7 +16,7 @@ impl Model {
         }
     }
 
-    /// What the handle does not allow, and the context to pass.
+    /// Returns the errors caused by the options and the handle's open options, and the context to pass.
     pub(crate) fn handle_faults(
         &self,
         conn: Conn,
@@ -30,7 +31,7 @@ impl Model {
         if handle.options & OO_OUTPUT == 0 {
             faults.push(2039);
         }
-        // What may be set may be passed too (MQOO_SET_*).
+        // The MQOO_SET_* options imply the corresponding MQOO_PASS_* options.
         let needs = [
             (PMO_PASS_ALL, OO_PASS_ALL | OO_SET_ALL, 2093),
             (PMO_PASS_IDENTITY, OO_PASS_IDENTITY | OO_PASS_ALL | OO_SET_IDENTITY | OO_SET_ALL, 2094),
@@ -69,7 +70,8 @@ impl Model {
         checks.into_iter().filter(|(wrong, _)| *wrong).map(|(_, reason)| reason).collect()
     }
 
-    /// What the queues on the way do not allow; the descriptor has its defaults already.
+    /// Returns the errors caused by the queues on the resolution path. `md` must already have its defaults
+    /// applied.
     pub(crate) fn place_faults(&self, resolved: &Resolved, md: &Md, length: usize) -> Vec<i32> {
         let object = &self.objects[resolved.object];
         let header = if resolved.remote.is_some() { 4000 } else { 0 };

@@ -1,4 +1,4 @@
-//! MQGET, by what IBM documents of its options.
+//! Models MQGET, following IBM's documentation of its options.
 
 use super::{Context, Handle, Message, Model, Progress, State, Waiter};
 use crate::calls::value::*;
@@ -15,7 +15,7 @@ impl Model {
         if let Some(outcome) = self.get_now(conn, hobj, &gmo, buffer) {
             return outcome;
         }
-        // What was locked is free when there is nothing more to browse, and before a wait begins.
+        // A browse that finds no message releases the handle's lock, before any wait begins.
         if gmo.options & (GMO_BROWSE_FIRST | GMO_BROWSE_NEXT) != 0 {
             self.unlock(hobj);
         }
@@ -27,8 +27,8 @@ impl Model {
         Outcome { cc: 0, reason: 0, seen: Seen::Waits }
     }
 
-    /// What a handle has locked is seen by its own gets: they end it if it has expired, as any get does that would return
-    /// a message.
+    /// Discards expired messages that this handle has locked. Only the handle's own gets can see them, and
+    /// any get discards the expired messages that it sees.
     fn expire_locked(&mut self, hobj: Hobj, gmo: &Gmo) {
         let Some(handle) = self.handles.get(&hobj).filter(|_| gmo.options & GMO_UNLOCK == 0) else { return };
         let inhibited = handle.resolved.path.iter().any(|index| self.objects[*index].def.get_inhibited);
@@ -48,13 +48,13 @@ impl Model {
         self.expire();
     }
 
-    /// BROWSE_NEXT in another order than the browse before it.
+    /// Returns `true` if a BROWSE_NEXT switches between logical and physical order.
     fn changes_order(handle: &Handle, gmo: &Gmo) -> bool {
         let logical = gmo.options & GMO_LOGICAL_ORDER != 0;
         gmo.options & GMO_BROWSE_NEXT != 0 && handle.cursor.is_some() && handle.cursor_logical != logical
     }
 
-    /// All that is wrong with the call, whatever is on the queue.
+    /// Returns all errors of the call that do not depend on the messages on the queue.
     fn get_faults(&self, conn: Conn, hobj: Hobj, gmo: &Gmo) -> Vec<i32> {
         let Some(handle) = self.handles.get(&hobj).filter(|handle| handle.conn == conn) else {
             return vec![2019];
@@ -72,7 +72,7 @@ impl Model {
             && (!has(GMO_MARK_HANDLE | GMO_MARK_CO_OP | GMO_UNMARKED) || browse)
             && one_of(GMO_MARK_HANDLE | GMO_MARK_CO_OP | GMO_UNMARK_HANDLE | GMO_UNMARK_CO_OP)
             && !(has(GMO_MARKS) && has(with_no_mark))
-            // Segments would have to be of one kind.
+            // The segments of a message would all need to have the same persistence.
             && !(has(GMO_COMPLETE_MSG) && has(GMO_IF_PERSISTENT));
         let needs_browse = browse || has(GMO_UNDER_CURSOR | GMO_UNLOCK);
         let needs_input = !browse && !has(GMO_UNLOCK);
@@ -80,7 +80,7 @@ impl Model {
         let checks = [
             (!valid, 2046),
             (gmo.matches & !0x3f != 0, 2247),
-            // A token names one message: IBM allows no wait for it.
+            // A token identifies one existing message, so IBM does not allow waiting for it.
             (token && has(GMO_WAIT), 2331),
             (needs_browse && handle.options & OO_BROWSE == 0, 2036),
             (needs_input && handle.options & OO_INPUT_ANY == 0, 2037),
@@ -99,7 +99,7 @@ impl Model {
         faults
     }
 
-    /// One look at the queue: what came of it, or nothing suitable.
+    /// Attempts the get once, without waiting. Returns `None` if there is no suitable message.
     pub(crate) fn get_now(&mut self, conn: Conn, hobj: Hobj, gmo: &Gmo, buffer: usize) -> Option<Outcome> {
         let handle = self.handles.get(&hobj)?.clone();
         let object = handle.resolved.object;
@@ -135,7 +135,7 @@ impl Model {
         if !logical && let Some(progress) = &progress {
             warning = progress.incomplete();
         }
-        // BROWSE_FIRST scans as if there was no group, but says what was left.
+        // BROWSE_FIRST ignores the current group when scanning, but still warns if that group is incomplete.
         let progress = progress.filter(|_| !first);
         let candidates = self.candidates(object, hobj, &handle, gmo, progress.as_ref())?;
         if logical
@@ -152,7 +152,8 @@ impl Model {
         options & GMO_SYNCPOINT != 0 || options & GMO_IF_PERSISTENT != 0 && message.md.persistence == 1
     }
 
-    /// Whether a call with these options can see the message. A unit of work sees its own puts, but cannot lock them.
+    /// Returns `true` if a call with these options can see the message. A unit of work sees its own puts, but
+    /// cannot lock them.
     pub(crate) fn visible(&self, message: &Message, hobj: Hobj, options: i32) -> bool {
         let is_in_unit =
             options & GMO_BROWSES != 0 && options & GMO_LOCK == 0 || Self::in_syncpoint(options, message);
@@ -166,7 +167,7 @@ impl Model {
         self.objects[object].messages.iter().find(|m| m.serial == serial)
     }
 
-    /// The first message that suits, or all segments of it for COMPLETE_MSG.
+    /// Returns the first matching message, or all of its segments for COMPLETE_MSG.
     fn candidates(
         &self,
         object: usize,
@@ -218,7 +219,8 @@ impl Model {
             {
                 continue;
             }
-            // All messages means all segments too, of each logical message that is begun.
+            // ALL_MSGS_AVAILABLE implies ALL_SEGMENTS_AVAILABLE, which is checked at the start of each
+            // logical message.
             let begins = going_on.is_none_or(|progress| !progress.in_message);
             let all_segments = options & (GMO_ALL_SEGMENTS | GMO_ALL_MSGS) != 0;
             if begins && all_segments && self.segments(object, hobj, options, message, false).is_none() {
@@ -269,7 +271,7 @@ impl Model {
         }
     }
 
-    /// Gives one message (or the segments of one) to the caller, with everything that follows from it.
+    /// Delivers one message, or its segments, to the caller and applies all side effects.
     fn deliver(
         &mut self,
         conn: Conn,
@@ -320,7 +322,8 @@ impl Model {
         let seen = Seen::Got(Box::new(got));
         let truncated = length > buffer;
         if truncated && options & GMO_ACCEPT_TRUNCATED == 0 {
-            // The cursor stays, but BROWSE_FIRST puts it before the first message (what IBM documents of 2080).
+            // The cursor does not move, except that BROWSE_FIRST resets it to the start of the queue, as IBM
+            // documents for 2080.
             if options & GMO_BROWSE_FIRST != 0
                 && let Some(handle) = self.handles.get_mut(&hobj)
             {
@@ -328,13 +331,14 @@ impl Model {
             }
             return Outcome::warning(2080, seen);
         }
-        // What is taken in parts has to be taken in a unit of work, and there is one of somebody else's making.
+        // Reassembling a persistent message outside syncpoint needs an internal unit of work, which is
+        // unavailable while the application has one open.
         let in_parts = found.len() > 1 && first.md.persistence == 1 && !browse && !synced;
         if in_parts && self.uncommitted(conn) > 0 {
             return Outcome::failed(2255);
         }
         if synced {
-            // The report on delivery counts as well.
+            // The COD report also counts toward the limit.
             let report = usize::from(first.md.report & RO_COD != 0);
             if self.uncommitted(conn) + found.len() + report > self.settings.max_uncommitted {
                 return Outcome::failed(2024);
@@ -424,7 +428,7 @@ impl Model {
                 };
             }
         }
-        // A message that comes back is nobody's old acquaintance.
+        // A get clears the browse marks, so a backed-out message is unmarked.
         for handle in self.handles.values_mut() {
             handle.marks.retain(|serial| found.iter().all(|m| m.serial != *serial));
         }
@@ -452,7 +456,7 @@ impl Model {
                 });
             }
         }
-        // There is one report on all that was put together ("Reports and segmented messages").
+        // A reassembled message produces a single report. See IBM's "Reports and segmented messages".
         let mut message = found[0].clone();
         if message.md.report & RO_COD == 0 {
             return;

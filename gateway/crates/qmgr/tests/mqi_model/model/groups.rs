@@ -1,16 +1,17 @@
-//! Groups and segments: what IBM documents under "Logical and physical ordering", MQPMO_LOGICAL_ORDER, MQGMO_LOGICAL_ORDER,
-//! MQGMO_COMPLETE_MSG, MQGMO_ALL_MSGS_AVAILABLE, and the reasons 2185, 2241, 2242, 2245, 2253.
+//! Models groups and segments. It follows IBM's documentation of "Logical and physical ordering",
+//! MQPMO_LOGICAL_ORDER, MQGMO_LOGICAL_ORDER, MQGMO_COMPLETE_MSG, MQGMO_ALL_MSGS_AVAILABLE, and reasons 2185,
+//! 2241, 2242, 2245 and 2253.
 
 use super::{Message, Model};
 use crate::calls::value::*;
 use crate::calls::{Hobj, Id, Md, NO_ID};
 
-/// Where a handle stands in a group or a logical message.
+/// A handle's position within a group or logical message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Progress {
     pub(crate) group_id: Id,
     pub(crate) seq: i32,
-    /// Offset of the next segment; only while a logical message is incomplete.
+    /// The offset of the next segment. Meaningful only while a logical message is incomplete.
     pub(crate) next_offset: i32,
     pub(crate) in_group: bool,
     pub(crate) group_ended: bool,
@@ -18,12 +19,12 @@ pub(crate) struct Progress {
     pub(crate) in_message: bool,
     pub(crate) persistence: i32,
     pub(crate) synced: bool,
-    /// The last call said LOGICAL_ORDER.
+    /// Whether the last call specified LOGICAL_ORDER.
     pub(crate) logical: bool,
 }
 
 impl Progress {
-    /// After a message with this descriptor and length of data.
+    /// Returns the position after a message with the given descriptor and data length.
     pub(crate) fn after(md: &Md, length: usize, synced: bool, logical: bool) -> Self {
         let in_group = md.flags & (MF_IN_GROUP | MF_LAST_IN_GROUP) != 0;
         let segment = md.flags & (MF_SEGMENT | MF_LAST_SEGMENT) != 0;
@@ -51,7 +52,7 @@ impl Progress {
         self.in_message || self.open_group()
     }
 
-    /// The reason for an incomplete group or message after a call in logical order, or 0.
+    /// Returns the reason code for a group or message that was left incomplete in logical order, or 0.
     pub(crate) fn incomplete(&self) -> i32 {
         match self {
             _ if !self.logical => 0,
@@ -62,14 +63,14 @@ impl Progress {
     }
 }
 
-/// The length that a segment stands for: a report has it of its original (MQMD OriginalLength).
+/// Returns the length that a segment represents. For a report, this is the OriginalLength in its MQMD.
 fn length_of(md: &Md, length: usize) -> i32 {
     if md.msg_type == 4 && md.original_length >= 0 { md.original_length } else { length as i32 }
 }
 
 impl Model {
-    /// Checks and fills group id, sequence number and offset of a message to be put. Gives the warning, and the state of the
-    /// handle after the put (`None` if there is no handle).
+    /// Validates and fills in the group id, sequence number and offset of a message being put. Returns the
+    /// warning, and the handle's state after the put (`None` if there is no handle).
     pub(crate) fn put_progress(
         &mut self,
         hobj: Option<Hobj>,
@@ -139,8 +140,9 @@ impl Model {
         Ok((warning, hobj.map(|_| Some(Progress::after(md, length, synced, logical)))))
     }
 
-    /// The segments of a logical message in order, if all of them can be had. Reports are `put_together` only with those of
-    /// their kind ("Reports and segmented messages").
+    /// Returns the segments of a logical message in order, if all are available. With `put_together`, a
+    /// report segment is combined only with reports of the same type. See IBM's "Reports and segmented
+    /// messages".
     pub(crate) fn segments(
         &self,
         object: usize,
@@ -176,7 +178,7 @@ impl Model {
         }
     }
 
-    /// Whether all messages of this one's group can be had, with all their segments.
+    /// Returns `true` if every message in this message's group is available, with all of its segments.
     pub(crate) fn group_complete(&self, object: usize, hobj: Hobj, options: i32, message: &Message) -> bool {
         if message.md.flags & MF_IN_GROUP == 0 {
             return self.segments(object, hobj, options, message, false).is_some();

@@ -1,4 +1,4 @@
-//! MQOPEN, MQCLOSE, and the deletion of dynamic queues, by IBM's table of close options.
+//! Models MQOPEN, MQCLOSE and the deletion of dynamic queues, following IBM's table of close options.
 
 use super::{Handle, Kind, Model, Progress, State, TEMPORARY};
 use crate::calls::value::*;
@@ -122,7 +122,8 @@ impl Model {
         Ok(Outcome::warning(warning, Seen::Nothing))
     }
 
-    /// Takes a handle away with its lock and its marks; the temporary dynamic queue that it made goes with it.
+    /// Removes a handle with its lock and marks, and deletes the temporary dynamic queue that it created, if
+    /// any.
     pub(crate) fn drop_handle(&mut self, hobj: Hobj) {
         let Some(handle) = self.handles.remove(&hobj) else { return };
         if let Some(connection) = self.conns.get_mut(&handle.conn) {
@@ -144,20 +145,21 @@ impl Model {
         }
     }
 
-    /// The queue is gone for everybody; what is in doubt stays until its units end, and is then nowhere.
+    /// Deletes a queue. Its uncommitted messages remain until their units of work end, and are then
+    /// discarded.
     fn delete(&mut self, index: usize) {
         let object = &mut self.objects[index];
         object.deleted = true;
         object.messages.retain(|m| m.state != State::Available);
     }
 
-    /// Whether somebody has the queue open, by whatever name, or holds messages of it.
+    /// Returns `true` if the queue is open under any name, or has uncommitted messages.
     pub(crate) fn is_in_use(&self, index: usize) -> bool {
         self.objects[index].messages.iter().any(|m| m.state != State::Available)
             || self.handles.values().any(|handle| handle.resolved.path.contains(&index))
     }
 
-    /// CLEAR QLOCAL.
+    /// Runs CLEAR QLOCAL.
     pub(crate) fn clear(&mut self, name: &str) -> Outcome {
         let Some(index) = self.find(name) else { return Outcome::failed(REFUSED_NOT_FOUND) };
         if self.is_in_use(index) {
@@ -167,7 +169,7 @@ impl Model {
         Outcome::ok(Seen::Nothing)
     }
 
-    /// DELETE QLOCAL.
+    /// Runs DELETE QLOCAL.
     pub(crate) fn delete_local(&mut self, name: &str, purge: bool) -> Outcome {
         let Some(index) = self.find(name) else { return Outcome::failed(REFUSED_NOT_FOUND) };
         if self.is_in_use(index) {
@@ -180,7 +182,7 @@ impl Model {
         Outcome::ok(Seen::Nothing)
     }
 
-    /// MQDISC commits; a connection that is lost is backed out.
+    /// Ends a connection. MQDISC commits its unit of work, and a lost connection backs it out.
     pub(crate) fn end(&mut self, conn: Conn, commit: bool) -> Outcome {
         self.waiters.retain(|waiter| waiter.conn != conn);
         if commit {

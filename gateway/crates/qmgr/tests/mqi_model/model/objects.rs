@@ -1,4 +1,4 @@
-//! Definitions and name resolution.
+//! Models queue definitions and name resolution.
 
 use super::{Model, PERMANENT, TEMPORARY};
 use crate::calls::value::*;
@@ -11,7 +11,8 @@ pub(crate) enum Kind {
     Remote { q: String, qm: String, xmitq: String },
 }
 
-/// A queue definition; `dynamic` is 0, `PERMANENT` or `TEMPORARY`, of a model queue what it makes.
+/// A queue definition. `dynamic` is 0, `PERMANENT` or `TEMPORARY`. For a model queue, it is the type of queue
+/// that is created.
 #[derive(Clone, Debug)]
 pub(crate) struct Definition {
     pub(crate) name: String,
@@ -51,8 +52,8 @@ impl Definition {
     }
 }
 
-/// Where a name leads: `object` is the local queue used (the transmission queue of a remote one), `path` all objects on the way,
-/// the first one first.
+/// The result of name resolution. `object` is the local queue that is used, which is the transmission queue
+/// for a remote destination. `path` lists all objects traversed, in order.
 #[derive(Clone, Debug)]
 pub(crate) struct Resolved {
     pub(crate) object: usize,
@@ -159,7 +160,8 @@ impl Model {
         }
     }
 
-    /// A dynamic queue's name: blank, bad or with the asterisk in the wrong place is 2011.
+    /// Returns the name for a new dynamic queue. Fails with 2011 if `given` is blank, invalid or has a
+    /// misplaced asterisk.
     pub(crate) fn dynamic_name(&mut self, given: &str) -> Result<String, i32> {
         let good = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || "./_%".contains(c));
         if given.is_empty() {
@@ -181,7 +183,7 @@ impl Model {
         Ok(given.to_owned())
     }
 
-    /// Makes the queue that a model queue stands for.
+    /// Creates a dynamic queue from a model queue.
     pub(crate) fn make_dynamic(&mut self, model: usize, name: String) -> usize {
         let mut def = self.objects[model].def.clone();
         def.name = name;
@@ -190,7 +192,7 @@ impl Model {
         self.add(def)
     }
 
-    /// The checks of an MQOPEN's options that need no object.
+    /// Validates the MQOPEN options that can be checked without the object.
     pub(crate) fn open_options_valid(options: i32) -> bool {
         let inputs = (options & OO_INPUT_ANY).count_ones();
         let access = OO_INPUT_ANY | OO_BROWSE | OO_OUTPUT | OO_INQUIRE | OO_SET;

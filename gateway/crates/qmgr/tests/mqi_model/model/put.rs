@@ -1,10 +1,10 @@
-//! MQPUT, MQPUT1 and the messages that the queue manager makes itself.
+//! Models MQPUT, MQPUT1 and the messages that the queue manager generates itself.
 
 use super::{Context, Kind, Message, Model, Progress, Resolved, State, program_of, user_of};
 use crate::calls::value::*;
 use crate::calls::{Body, Conn, Data, Extension, Header, Hobj, Md, NO_ID, Outcome, Seen};
 
-/// In no group and no segment.
+/// The field values of a message that is neither grouped nor segmented.
 const OUTSIDE: Extension = Extension { group_id: NO_ID, seq: 1, offset: 0, flags: 0, original_length: -1 };
 
 impl Model {
@@ -129,7 +129,7 @@ impl Model {
         }
     }
 
-    /// ReplyToQMgr is never left blank.
+    /// Fills in a blank ReplyToQMgr, resolving a reply-to alias if there is one.
     fn resolve_reply(&self, md: &mut Md) {
         if !md.reply_qm.is_empty() {
             return;
@@ -140,7 +140,7 @@ impl Model {
         }
     }
 
-    /// Puts a finished message where it goes: on its queue with its COA report, or into a transmission queue.
+    /// Stores a prepared message on its local queue along with any COA report, or on the transmission queue.
     fn place_resolved(
         &mut self,
         resolved: &Resolved,
@@ -200,8 +200,8 @@ impl Model {
         message
     }
 
-    /// A report message; bit 0 of `amount` is "with data", bit 1 "with full data". What cannot be put goes to the dead-letter
-    /// queue, and if that cannot take it, nowhere.
+    /// Generates a report message. Bit 0 of `amount` means "with data", and bit 1 "with full data". An
+    /// undeliverable report goes to the dead-letter queue, and is dropped if that fails too.
     pub(crate) fn report(&mut self, original: &Message, feedback: i32, amount: i32, owner: Option<Conn>) {
         let from = &original.md;
         let bytes = match amount & 3 {
@@ -214,7 +214,8 @@ impl Model {
         let md = Md {
             report: if discard { from.report & RO_DISCARD } else { 0 },
             msg_type: 4,
-            // What is left is passed on; of a message that has expired nothing is, and its report has a minute.
+            // The report inherits the remaining expiry time. An expired message has none left, so its report
+            // gets one minute.
             expiry: match feedback {
                 _ if !discard => -1,
                 FB_EXPIRATION => 600,
@@ -242,7 +243,7 @@ impl Model {
             Err(reason) => Err(reason),
         };
         let Err(reason) = placed else { return };
-        // The report has it from its message: nobody wants it on the dead-letter queue.
+        // The report inherited the discard option from its message, so it is not dead-lettered.
         if md.report & RO_DISCARD != 0 {
             return;
         }
@@ -256,7 +257,8 @@ impl Model {
         if !self.place_faults(&resolved, &md, data.len()).is_empty() {
             return;
         }
-        // Behind an MQDLH it is in no group and no segment: that goes into an MQMDE.
+        // A dead letter's descriptor is neither grouped nor segmented. Those fields go into an MQMDE after
+        // the MQDLH.
         let outside = Md { group_id: NO_ID, seq: 1, offset: 0, flags: 0, original_length: -1, ..md };
         let md = Md { format: "MQDEAD".to_owned(), ..outside };
         self.place(dead, md, data, owner);

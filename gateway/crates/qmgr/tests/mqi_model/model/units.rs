@@ -1,11 +1,12 @@
-//! Units of work, expiry, waiting calls, crash and restart (NPMCLASS, HARDENBO).
+//! Models units of work, expiry, waiting calls, and crash recovery (NPMCLASS, HARDENBO).
 
 use super::{Handle, Kind, Message, Model, State, TEMPORARY, Waiter};
 use crate::calls::value::*;
 use crate::calls::{Conn, Outcome};
 
 impl Handle {
-    /// A member of a group is put or got with it: a back-out goes back to here.
+    /// Saves the group state before the first put or get of a group member under syncpoint, so that a backout
+    /// can restore it.
     pub(crate) fn begin_unit(&mut self, synced: bool) {
         if synced && self.before_unit.is_none() {
             self.before_unit = Some((self.putting.clone(), self.getting.clone()));
@@ -30,7 +31,8 @@ impl Model {
         }
     }
 
-    /// Gets go back to their place with BackoutCount one higher, puts were never there.
+    /// Backs out a unit of work. Retrieved messages return to their positions with BackoutCount incremented,
+    /// and puts are discarded.
     pub(crate) fn back_out(&mut self, conn: Conn) {
         self.back_out_counting(conn, 1);
     }
@@ -54,8 +56,8 @@ impl Model {
         }
     }
 
-    /// Takes away what has expired and could be seen (a locked message can not), then reports it where that was asked for, oldest
-    /// expiry first: what has expired makes room for the reports.
+    /// Removes the expired messages that are available and not locked, then generates the requested reports
+    /// in order of expiry. Removing them first frees queue capacity for the reports.
     pub(crate) fn expire(&mut self) {
         let mut dead = Vec::new();
         let now = self.now;
@@ -74,7 +76,7 @@ impl Model {
         }
     }
 
-    /// Time goes by in tenths of a second, so that there is an order in what comes of it.
+    /// Advances the clock in steps of 100 ms, so that the resulting events have a defined order.
     pub(crate) fn pass(&mut self, ms: u64) -> Vec<(Conn, Outcome)> {
         let mut woken = Vec::new();
         for _ in 0..ms / 100 {
@@ -86,7 +88,7 @@ impl Model {
         woken
     }
 
-    /// Ends the waiting calls whose time is over.
+    /// Completes the waiting calls that have timed out.
     fn end_waits(&mut self) -> Vec<(Conn, Outcome)> {
         let now = self.now;
         let over = |waiter: &Waiter| waiter.deadline.is_some_and(|deadline| deadline <= now);
@@ -100,8 +102,9 @@ impl Model {
         ended
     }
 
-    /// Ends the waiting calls that can end: by a message in the order of waiting, by an inhibited or deleted queue.
-    /// All that only browse come first: IBM says that a message wakes them all, and one of the others.
+    /// Completes the waiting calls that can finish, because a message is available or their queue is
+    /// inhibited or deleted. Calls are served in waiting order, but non-locking browses go first, because IBM
+    /// documents that a message wakes all of them and one other call.
     pub(crate) fn wake(&mut self) -> Vec<(Conn, Outcome)> {
         let mut woken = Vec::new();
         loop {
@@ -128,9 +131,9 @@ impl Model {
         }
     }
 
-    /// What is left after the queue manager ended without a word: units in doubt are backed out, non-persistent messages are
-    /// gone but where NPMCLASS is HIGH, temporary dynamic queues too. BackoutCount is that of the back-outs that the queue manager lived to see, of
-    /// persistent messages.
+    /// Simulates a crash and restart. Open units of work are backed out. Temporary dynamic queues are
+    /// deleted, and non-persistent messages are lost unless NPMCLASS is HIGH. Persistent messages keep their
+    /// BackoutCount, which the crash does not increment.
     pub(crate) fn crash(&mut self) {
         let conns: Vec<Conn> = self.conns.keys().copied().collect();
         self.waiters.clear();
