@@ -153,7 +153,8 @@ enum Command {
 }
 
 impl Cli {
-    /// What was said, to the program or to the command that it was called by.
+    /// Parses `args` as the program's command line, or as that of an MQ tool if the program was invoked under
+    /// the tool's name.
     fn parse_args(args: Vec<OsString>) -> Result<Self, clap::Error> {
         let (mut command, args) = links::command_line(definition(), args);
         let matches = user_input::args::parse(command.clone(), mq::authority::protect_removals(args))?;
@@ -179,13 +180,13 @@ fn dispatch(registry: Registry) -> ExitCode {
     let cli = match Cli::parse_args(std::env::args_os().collect()) {
         Ok(cli) => cli,
         Err(error) => {
-            // Without a terminal to print to there is nobody to tell.
+            // A failure to print the error cannot be reported anywhere.
             let _ = error.print();
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
         }
     };
     let result = match cli.command {
-        // Its exit status says more than done or not.
+        // These commands return their own exit codes, not just success or failure.
         Command::Runmqsc(args) => return mq::runmqsc::run(args),
         Command::Runmqtrm(args) => return mq::runmqtrm::run(&args),
         Command::Runmqdlq(args) => return mq::runmqdlq::run(&args),
@@ -237,12 +238,12 @@ fn dispatch(registry: Registry) -> ExitCode {
     }
 }
 
-/// Whether a command of IBM MQ of this name is one of this program too, when it is called by it.
+/// Returns `true` if the program acts as the IBM MQ command `name` when it is invoked under that name.
 pub(crate) fn is_tool(name: &str) -> bool {
     links::called_by(&Cli::command(), Some(name.as_ref())).is_some()
 }
 
-/// A command that has said all there is to say and still failed.
+/// The error of a command that has already printed its own diagnostics.
 #[derive(Debug, thiserror::Error)]
 #[error("failed")]
 struct Said;
@@ -251,7 +252,7 @@ fn report(error: &anyhow::Error) -> ExitCode {
     let io = error.chain().find_map(|cause| cause.downcast_ref::<io::Error>());
     let is_connection = error.chain().any(<dyn std::error::Error>::is::<mq_client::ClientError>);
     if !is_connection && io.is_some_and(|io| io.kind() == io::ErrorKind::BrokenPipe) {
-        // The reader of our output has seen enough, as `head` does.
+        // The reader closed the output pipe early, as `head` does.
         return ExitCode::SUCCESS;
     }
     if let Some(Problems(problems)) = error.downcast_ref() {
@@ -269,7 +270,7 @@ fn report(error: &anyhow::Error) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// An error and its causes; a cause that the text before it has told already is left out.
+/// Formats an error and its causes, omitting any cause that the preceding text already contains.
 fn chain(error: &anyhow::Error) -> String {
     let mut text = String::new();
     for cause in error.chain().map(ToString::to_string) {
@@ -282,16 +283,17 @@ fn chain(error: &anyhow::Error) -> String {
     text
 }
 
-/// Texts of others may have several lines; an error is one.
+/// Joins the lines of `text`, because an error is printed as one line but third-party messages may have
+/// several.
 fn one_line(text: &str) -> String {
     text.split('\n').map(str::trim).filter(|line| !line.is_empty()).collect::<Vec<_>>().join("; ")
 }
 
-/// A runtime for a command that talks to one queue manager.
+/// Runs `future` on a single-threaded runtime, for commands that connect to one queue manager.
 fn block_on<T>(future: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let result = runtime.block_on(future);
-    // A thread may still wait for a terminal's next line.
+    // Do not wait for blocking threads, because one may still be reading from the terminal.
     runtime.shutdown_background();
     result
 }

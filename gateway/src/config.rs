@@ -1,7 +1,8 @@
-//! The configuration as Rust types, with the keys of release 0.1.0.
+//! The public configuration types, with the keys of release 0.1.0.
 //!
-//! These structs can be built with literals, so they cannot gain fields. They are views of the service's own
-//! settings: later keys are read and checked, but do not appear here.
+//! These structs can be built with struct literals, so they cannot gain fields without breaking
+//! compatibility. They are views of the service's internal settings: keys added later are parsed and
+//! validated, but do not appear here.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -20,7 +21,7 @@ pub use crate::settings::{
     suggestion,
 };
 
-/// Declares the view of a type of `settings`, and the conversions between the two.
+/// Declares a public view of a type in `settings`, and the conversions between the two.
 macro_rules! view {
     ($(#[$meta:meta])* $name:ident { $($field:ident: $ty:ty),* $(; $($list:ident: [$item:ty]),*)? $(,)? }) => {
         $(#[$meta])*
@@ -56,7 +57,7 @@ macro_rules! view {
     };
 }
 
-/// Declares the view of a section.
+/// Declares a public view of a configuration section, and implements `Section` for it.
 macro_rules! section_view {
     ($(#[$meta:meta])* $name:ident { $($field:ident: $ty:ty),* $(,)? }) => {
         section_view! { $(#[$meta])* $name, &[$(stringify!($field)),*], { $($field: $ty),* } }
@@ -205,7 +206,7 @@ impl Config {
         (config.into(), problems)
     }
 
-    /// Returns whether every device needs a token.
+    /// Returns `true` if every device needs a token.
     pub fn requires_tokens(&self) -> bool {
         self.full().requires_tokens()
     }
@@ -235,7 +236,8 @@ impl Config {
         self.full().onboarding()
     }
 
-    /// Returns the listeners that other machines can reach, except a device listener that requires tokens.
+    /// Returns the listeners that other hosts can reach, except device listeners that require tokens or
+    /// certificates and an admin listener that uses TLS.
     pub fn exposed(&self) -> Vec<(&'static str, SocketAddr)> {
         self.full().exposed()
     }

@@ -1,4 +1,5 @@
-//! Decodes a message for display: the descriptor and headers field by field, and the data as text or hexadecimal.
+//! Decodes a message for display: the descriptor and headers field by field, and the data as text or
+//! hexadecimal.
 
 pub(crate) mod chain;
 pub(crate) mod dump;
@@ -17,14 +18,14 @@ use mq_wire::{Ccsid, Converter, Described, EbcdicNewline, FormatName, Mqmd};
 use self::chain::Parts;
 use self::shown::Shown;
 
-/// A message that is shown.
+/// A message decoded for display.
 pub(crate) struct Message<'a> {
     number: u64,
     descriptor: Vec<Shown>,
     parts: Parts,
-    /// Headers and data, as far as the channel takes them.
+    /// The headers and data that were retrieved, which may be truncated to the channel's limit.
     whole: &'a [u8],
-    /// Bytes that headers and data have.
+    /// The full length of the headers and data in bytes.
     total_length: usize,
     max_bytes: Option<usize>,
 }
@@ -36,30 +37,31 @@ impl<'a> Message<'a> {
         Self { number, descriptor: structures::md(md), parts, whole, total_length, max_bytes: None }
     }
 
-    /// A message of which at most `max_bytes` of data are shown.
+    /// Decodes a browsed message. At most `max_bytes` of its data will be shown.
     pub(crate) fn browsed(number: u64, got: &'a Got, max_bytes: Option<usize>) -> Self {
         let total_length = got.data.len().max(got.total_length as usize);
         Self { total_length, max_bytes, ..Self::new(number, &got.md, &got.data) }
     }
 
-    /// The data after the headers, if it is text.
+    /// Returns the data after the headers, if it is text.
     pub(crate) fn text(&self) -> Option<String> {
         as_text(self.data(), self.parts.described)
     }
 
-    /// Bytes of data behind the headers.
+    /// Returns the full length of the data after the headers.
     fn data_length(&self) -> usize {
         self.total_length - self.parts.at
     }
 
-    /// As many of them as came and are wanted.
+    /// Returns the retrieved data after the headers, limited to `max_bytes`.
     fn data(&self) -> &'a [u8] {
         let data = &self.whole[self.parts.at..];
         &data[..data.len().min(self.max_bytes.unwrap_or(usize::MAX))]
     }
 }
 
-/// Returns data as text with control characters escaped, or `None` if it is binary. The data may end within a character.
+/// Returns `data` as text with control characters escaped, or `None` if it is binary. The data may be
+/// truncated in the middle of a character.
 pub(crate) fn as_text(data: &[u8], Described { format, encoding, ccsid }: Described) -> Option<String> {
     let is_string = format == FormatName::STRING;
     let ccsid = if is_string && ccsid.is_known() { ccsid } else { Ccsid::UTF_8 };
@@ -70,7 +72,8 @@ pub(crate) fn as_text(data: &[u8], Described { format, encoding, ccsid }: Descri
         converter.convert(&data[..data.len().checked_sub(cut)?], &mut utf_8).ok()?;
         String::from_utf8(utf_8).ok()
     };
-    // Short data was not truncated, so an incomplete character at its end means that it is not text.
+    // Assume that short data was not truncated, so an incomplete character at its end means that it is not
+    // text.
     let cut_max = if data.len() < 1_024 { 0 } else { 3 };
     let text = (0..=cut_max).find_map(decode)?.replace("\r\n", "\n");
     let is_binary = !is_string && text.chars().any(|c| c.is_control() && !c.is_whitespace());

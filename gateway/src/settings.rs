@@ -66,7 +66,7 @@ pub const DEFAULT_FILE: &str = "mqe-gateway.toml";
 /// The annotated configuration template, with every key, its default and a description.
 pub const ANNOTATED: &str = include_str!("../mqe-gateway.toml");
 
-/// The size up to which parsing continues after a syntax error.
+/// The maximum file size for which parsing continues after a syntax error.
 const RECOVERED_BYTES_MAX: usize = 512 << 10;
 
 /// The complete configuration.
@@ -104,7 +104,7 @@ pub struct Config {
     pub log: Log,
     /// `[limits]`
     pub limits: Limits,
-    /// Whether other machines can connect without credentials while no user is defined. Set only by
+    /// Whether other hosts can connect without credentials while no user is defined. Set only by
     /// `--insecure`.
     pub insecure: bool,
 }
@@ -156,7 +156,7 @@ pub struct Overrides {
     pub listen_admin: Option<SocketAddr>,
     /// The log format.
     pub log_format: Option<LogFormat>,
-    /// Whether other machines can connect without credentials.
+    /// Whether other hosts can connect without credentials.
     pub insecure: bool,
 }
 
@@ -180,7 +180,8 @@ impl Config {
     /// defaults.
     pub fn parse(file: &Path, text: &str) -> (Self, Vec<Problem>) {
         let mut source = Source::new(file, text);
-        // Collecting every syntax error of a large file takes a hundred times its size.
+        // Stop at the first syntax error in a large file, because collecting them all costs a hundred times
+        // the file's size.
         if text.len() > RECOVERED_BYTES_MAX
             && let Err(error) = DeTable::parse(text)
         {
@@ -198,7 +199,7 @@ impl Config {
         }
         let mut config = Self::default();
         let mut tables: Vec<_> = table.get_ref().iter().collect();
-        // Classes come last: they begin with what [devices] says.
+        // Read classes last, because they inherit their defaults from [devices].
         tables.sort_by_key(|(key, _)| key.get_ref() == DeviceClass::NAME);
         for (key, value) in tables {
             config.read_table(key, value, &mut source);
@@ -211,7 +212,7 @@ impl Config {
         self.gateway.transmission_queue.unwrap_or(QName(self.gateway.name.0))
     }
 
-    /// Names of further transmission queues that it drains.
+    /// Returns the name patterns of the additional transmission queues that the gateway drains.
     pub(crate) fn further(&self) -> Arc<[Pattern]> {
         self.gateway.further_transmission_queues.iter().map(|pattern| pattern.0).collect()
     }
@@ -254,8 +255,8 @@ impl Config {
         }
     }
 
-    /// Returns the section name and address of each listener that other machines can reach. The device
-    /// listener is omitted if it requires tokens or certificates, and the admin listener if it uses TLS.
+    /// Returns the section name and address of each listener that other hosts can reach. Device listeners are
+    /// omitted if they require tokens or certificates, and the admin listener if it uses TLS.
     pub fn exposed(&self) -> Vec<(&'static str, SocketAddr)> {
         let reachable = self.listeners().into_iter().filter(|(_, address)| !address.ip().is_loopback());
         let is_secured = |section| match section {
@@ -358,7 +359,7 @@ impl Config {
         self.insecure |= overrides.insecure;
     }
 
-    /// What fits each by itself, but not together.
+    /// Returns the conflicts between settings that are each valid on their own.
     fn contradictions(&self) -> Vec<Problem> {
         let mut problems = Vec::new();
         let listeners = self.listeners();
@@ -460,12 +461,12 @@ pub fn sections() -> &'static [(&'static str, &'static [&'static str])] {
     ]
 }
 
-/// The file that is named, else the default one if it is there.
+/// Returns the specified configuration file, or else the default one if it exists.
 pub(crate) fn file_to_read(named: Option<&Path>) -> Option<PathBuf> {
     named.or_else(|| Some(Path::new(DEFAULT_FILE)).filter(|file| file.exists())).map(Path::to_owned)
 }
 
-/// The chain where the file has none: the exit that makes queue and device of `QUEUE%DEVICE`.
+/// Returns the exit used when the file configures none. It splits `QUEUE%DEVICE` into a queue and a device.
 fn default_exit() -> ExitConfig {
     ExitConfig::new(DestinationRewrite::KIND)
 }
@@ -506,7 +507,7 @@ fn read_exits(value: &Spanned<DeValue<'_>>, source: &mut Source<'_>) -> Vec<Exit
     exits
 }
 
-/// serde's sentence about an unknown word, with the nearest known one.
+/// Rewrites serde's error for an unknown key or value, suggesting the closest known one.
 fn explain(message: &str) -> String {
     let message = message.replace("unknown field", "unknown key").replace("unknown variant", "unknown value");
     let mut words = message.split('`').skip(1).step_by(2);

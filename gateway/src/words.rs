@@ -1,26 +1,27 @@
-//! A command line of an object's attribute (APPLICID, ENVRDATA, STARTARG) as the words of a program's call, read as an
-//! administrator means them who knows a shell. No shell is ever involved: what only a shell could do is refused, never
-//! taken by its letters.
+//! Splits the command line in an object attribute (APPLICID, ENVRDATA, STARTARG) into program arguments,
+//! following shell quoting rules.
+//!
+//! No shell is run. Syntax that only a shell could execute is rejected instead of being passed on literally.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
-/// Why a command line cannot be taken apart without a shell.
+/// The reason why a command line cannot be split without a shell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NotWords {
-    /// A sign that a shell acts upon.
+    /// A shell metacharacter that is not quoted or escaped.
     #[error("{0:?} is a shell metacharacter; quote it to use it literally")]
     Shell(char),
-    /// A quotation that does not end.
+    /// An unclosed quote.
     #[error("unclosed quote {0:?}")]
     Open(char),
-    /// Nothing follows the last backslash.
+    /// A backslash at the end of the line.
     #[error("trailing backslash")]
     Backslash,
 }
 
-/// The words of a command line: parted by blanks, with the quotation marks and backslashes of a shell (POSIX.1-2017, Shell
-/// Command Language, 2.2).
+/// Splits a command line into arguments at spaces and tabs, honouring shell quotes and backslashes
+/// (POSIX.1-2017, Shell Command Language, 2.2).
 pub(crate) fn words(line: &[u8]) -> Result<Vec<OsString>, NotWords> {
     let mut words = Vec::new();
     let mut word: Option<Vec<u8>> = None;
@@ -34,7 +35,7 @@ pub(crate) fn words(line: &[u8]) -> Result<Vec<OsString>, NotWords> {
             b'|' | b'&' | b';' | b'<' | b'>' | b'(' | b')' | b'$' | b'`' | b'*' | b'?' | b'[' | b'\n' => {
                 return Err(NotWords::Shell(byte.into()));
             }
-            // A home directory, a comment.
+            // At the start of a word, a shell treats these as a home directory and a comment.
             b'~' | b'#' if word.is_none() => return Err(NotWords::Shell(byte.into())),
             _ => word.get_or_insert_default().push(byte),
         }
@@ -119,7 +120,7 @@ mod tests {
         check("serve \\", NotWords::Backslash);
     }
 
-    /// Whatever stands in single quotes is one word, byte for byte.
+    /// Single-quoted text is one argument, preserved byte for byte.
     #[test]
     fn any_bytes_in_quotes() {
         let all: Vec<u8> = (1..=255).filter(|byte| *byte != b'\'').collect();

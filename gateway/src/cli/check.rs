@@ -1,5 +1,8 @@
-//! `check`: all that would keep `run` from starting with the same options, as far as that shows without listening or
-//! applying scripts, and the certificate files with which handshakes would fail. It changes nothing.
+//! `check`: reports problems that would prevent `run` from starting with the same options, and certificate
+//! files that would make handshakes fail.
+//!
+//! The check changes nothing, so it misses problems that only appear when opening listeners or applying
+//! scripts.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -23,7 +26,8 @@ use crate::remote::RemoteSettings;
 use crate::service::{Offline, read_script_file};
 use crate::settings::{Config, Location, Problem, Problems, QueueManager, suggestion};
 
-/// The errors and the different notes of a script that are shown; the rest are counted.
+/// The maximum number of errors shown per script (`NOTES_MAX` limits distinct notes). The rest are only
+/// counted.
 const ERRORS_MAX: usize = 40;
 const NOTES_MAX: usize = 250;
 
@@ -37,14 +41,14 @@ pub(super) struct CheckArgs {
     json: bool,
 }
 
-/// What was found.
+/// The results of a configuration check.
 #[derive(Debug, Default)]
 struct Findings {
-    /// What keeps the service from starting, or from completing handshakes.
+    /// Problems that prevent the service from starting or from completing handshakes.
     problems: Vec<Problem>,
-    /// What a person should know.
+    /// Warnings and remarks that do not fail the check.
     notes: Vec<Problem>,
-    /// What was read, for the person who wonders whether it was.
+    /// A summary line for each file that was read, so that the user can see what was checked.
     read: Vec<String>,
 }
 
@@ -81,7 +85,7 @@ fn check(args: &CheckArgs, registry: &Registry) -> Findings {
     if findings.problems.is_empty() {
         warnings.extend(refusals_for_service_user(&config, registry));
     }
-    // `run` starts in spite of this, but refuses the token of every named operator.
+    // `run` starts even if the operators file is unreadable, but then rejects every named operator's token.
     if let Err(error) = crate::admin::Operators::read(&config.store.directory) {
         warnings.push(format!("{error:#}"));
     }
@@ -96,7 +100,7 @@ fn check(args: &CheckArgs, registry: &Registry) -> Findings {
     findings
 }
 
-/// Refuses a configuration that was parsed, but with which the service would not start.
+/// Returns an error if the service would not start with `config`, even though it parsed.
 pub(super) fn refuse_unusable(config: &Config, registry: &Registry) -> anyhow::Result<()> {
     let problems = refusals(config, registry).into_iter().map(Problem::of_values).collect();
     let mut findings = Findings { problems, ..Findings::default() };
@@ -106,7 +110,7 @@ pub(super) fn refuse_unusable(config: &Config, registry: &Registry) -> anyhow::R
     if findings.problems.is_empty() { Ok(()) } else { Err(Problems(findings.problems).into()) }
 }
 
-/// Returns the reasons why `run` would refuse a configuration that was parsed.
+/// Returns the reasons why `run` would refuse to start with the parsed `config`.
 fn refusals(config: &Config, registry: &Registry) -> Vec<String> {
     let describe = |result: anyhow::Result<()>| result.err().map(|error| format!("{error:#}"));
     let mut found = Vec::new();
@@ -147,7 +151,8 @@ fn refusals(config: &Config, registry: &Registry) -> Vec<String> {
     found
 }
 
-/// Root can read every file, but the service may not run as root.
+/// Repeats the startup checks as the user who owns the data directory, because root can read every file but
+/// the service might not run as root.
 fn refusals_for_service_user(config: &Config, registry: &Registry) -> Vec<String> {
     let found = owner::as_service_user(&config.store.directory, || {
         let closed = |script: &PathBuf| Some(format!("{}: {}", script.display(), File::open(script).err()?));
@@ -160,11 +165,12 @@ fn refusals_for_service_user(config: &Config, registry: &Registry) -> Vec<String
         .collect()
 }
 
-/// Returns what is unsafe about a start that `run` allows.
+/// Returns warnings about settings that `run` accepts but that are unsafe.
 fn warnings(settings: &Settings, config: &Config) -> Vec<String> {
     let mut warnings = exposed_by_insecure(config);
     if !config.queue_manager.listen.ip().is_loopback() {
-        // The objects stay in a store when dev_objects is turned off later, so the store is asked if there is one.
+        // The developer objects stay in the store after `dev_objects` is turned off, so query the store if
+        // there is one.
         let stored = || {
             let service = ServiceArgs::of(None, &settings.place, &mqe_tls::TlsArgs::default());
             let mut target = Target::open(&service, Offline::open_unchanged)?;
@@ -182,7 +188,8 @@ fn warnings(settings: &Settings, config: &Config) -> Vec<String> {
     warnings
 }
 
-/// Reports on the certificate files that can be loaded. `run` starts in spite of these problems.
+/// Checks the certificate files that can be loaded. The problems found here do not prevent `run` from
+/// starting.
 fn check_certificates(config: &Config, findings: &mut Findings, warnings: &mut Vec<String>) {
     let certificates = Certificates::load(config).unwrap_or_default();
     let sources =
@@ -221,7 +228,7 @@ fn check_script(file: &Path, config: &QueueManager, findings: &mut Findings) {
                 ));
             }
         }
-        // A dump repeats the same attributes for every object.
+        // Report each note once, because a dump repeats the same attributes for every object.
         for note in notes_on(&located, config.services) {
             if noted.len() == NOTES_MAX && !noted.contains(&note) {
                 notes += 1;
@@ -241,7 +248,7 @@ fn check_script(file: &Path, config: &QueueManager, findings: &mut Findings) {
     }
 }
 
-/// Returns what is accepted in a command but has no effect.
+/// Returns notes on the parts of a command that are accepted but have no effect.
 fn notes_on(located: &Located, services: bool) -> Vec<String> {
     let Ok(command) = &located.command else { return Vec::new() };
     let attributes = command.rows_without_effect().filter_map(|row| {

@@ -1,4 +1,4 @@
-//! `demo`: the main job in a temporary directory; this file parses the options.
+//! `demo`: demonstrates message delivery in a temporary directory. This file parses the options.
 
 mod run;
 

@@ -1,4 +1,4 @@
-//! The dry run and the confirmation that destructive commands share.
+//! Dry-run and confirmation support shared by destructive commands.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
@@ -10,7 +10,7 @@ use super::http::{NotDone, ServiceArgs};
 use super::response::{self, ResultArgs};
 use crate::report::{Operation, OperationReport};
 
-/// Lines of a prediction that a confirmation shows.
+/// The maximum number of predicted effects shown in a confirmation prompt.
 const SHOWN_LINES_MAX: usize = 20;
 
 /// The options of a command whose operation can be predicted.
@@ -23,7 +23,7 @@ pub(super) struct DryRunArgs {
     pub(super) result: ResultArgs,
 }
 
-/// The option of a command that predicts its outcome without the service.
+/// The `--dry-run` option of a command that predicts its outcome without the service.
 #[derive(Debug, Args)]
 pub(super) struct DryRun {
     /// Show the outcome without changing anything; fails if the real command would
@@ -31,7 +31,7 @@ pub(super) struct DryRun {
     pub(super) is_on: bool,
 }
 
-/// The option of a command that asks before it acts on everything.
+/// The `--yes` option of a command that asks for confirmation before a bulk or destructive change.
 #[derive(Debug, Args)]
 pub(super) struct ConfirmArgs {
     /// Do not ask for confirmation on a terminal
@@ -39,7 +39,7 @@ pub(super) struct ConfirmArgs {
     yes: bool,
 }
 
-/// The service is older than this program.
+/// The error returned when the running service is too old to support dry runs.
 #[derive(Debug, thiserror::Error)]
 #[error("the running service is too old to predict operations; restart it with this version")]
 pub(super) struct NoPrediction;
@@ -52,7 +52,8 @@ impl DryRunArgs {
 }
 
 impl ConfirmArgs {
-    /// Returns whether an operator is there to be asked. Scripts never are.
+    /// Returns `true` if confirmation is needed: standard input is a terminal and `--yes` was not given.
+    /// Scripts are never prompted.
     pub(super) fn must_ask(&self) -> bool {
         !self.yes && io::stdin().is_terminal()
     }
@@ -74,7 +75,8 @@ impl ConfirmArgs {
 /// Asks the service what an operation would do.
 pub(super) fn predict(service: &ServiceArgs, operation: &Operation) -> anyhow::Result<OperationReport> {
     let answer = service.ask("POST", "/operate/dry-run", &serde_json::to_string(operation)?)?;
-    // Predictions report an unknown device or message with 409, as operations do.
+    // A 404 means that the route is missing, because an unknown device or message is reported with 409, as
+    // for real operations.
     anyhow::ensure!(answer.status != 404, NoPrediction);
     anyhow::ensure!(answer.status == 200, NotDone::of(&answer));
     response::parse(&answer.body)
@@ -97,7 +99,7 @@ pub(super) fn print_effects(effects: &[String]) -> anyhow::Result<()> {
 
 /// Shows the effects of a command on the terminal, and fails unless the operator agrees.
 pub(super) fn ask(effects: &[String]) -> anyhow::Result<()> {
-    // Standard error may be redirected to a log.
+    // Prefer the terminal, because standard error may be redirected to a log.
     let mut terminal: Box<dyn Write> = match File::options().write(true).open("/dev/tty") {
         Ok(terminal) => Box::new(terminal),
         Err(_) => Box::new(io::stderr()),

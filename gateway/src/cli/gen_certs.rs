@@ -1,4 +1,4 @@
-//! `gen-certs`: a CA and certificates for trials.
+//! `gen-certs`: creates a CA and certificates for trying out TLS.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};

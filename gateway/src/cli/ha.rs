@@ -1,5 +1,5 @@
-//! `ha status|switch|import|export|restored`: operations on a mirrored gateway. They talk to the database, so they work on
-//! any node, whether it runs or not.
+//! `ha status|switch|import|export|restored`: manages a mirrored gateway. These commands connect directly to
+//! the database, so they work on any node, even a stopped one.
 
 mod status;
 
@@ -125,7 +125,7 @@ pub(super) fn run(args: &HaArgs) -> anyhow::Result<()> {
         }
     };
     writeln!(io::stdout(), "{done}")?;
-    // An operator's machine may have the configuration, but no data directory.
+    // Skip the audit entry on an operator's host that has the configuration but no data directory.
     if data.is_dir() {
         owner::adopt(data, &[]);
         Audit::new(data, u64::MAX)
@@ -164,7 +164,7 @@ fn switch(config: &Config, database: &Database, to: Option<&str>) -> anyhow::Res
     Ok(format!("node {successor} has taken over from {}, in epoch {}", head.node, now.epoch))
 }
 
-/// Reads the head until it satisfies `is_reached`, for at most this many lease times.
+/// Polls the mirror's head until `is_reached` returns `true`. Returns `None` after `leases` lease periods.
 fn wait_for(
     config: &Config,
     database: &Database,
@@ -257,7 +257,8 @@ fn restored(config: &Config, database: &Database) -> anyhow::Result<String> {
         .to_owned())
 }
 
-/// Fencing a working gateway would be safe, but is unlikely to be what the operator wants.
+/// Fails if a node is active. Fencing a working gateway would be safe, but the operator is unlikely to intend
+/// it.
 fn refuse_if_served(config: &Config, database: &Database) -> anyhow::Result<()> {
     let head = database.head()?;
     let is_held = head.holder.is_some() && head.state == State::Live;

@@ -27,27 +27,28 @@ use crate::audit::login_name;
 use crate::report::{MqscAnswer, MqscRequest, Operation, OperationReport};
 use crate::settings::{Admin, Section};
 
-/// Timeout for connecting to one address.
+/// The timeout for connecting to one address.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
-/// Timeout for each read and write. It exceeds the service's default limit for a request.
+/// The timeout for each read and write. It exceeds the service's default request timeout.
 const READ_TIME_MAX: Duration = Duration::from_secs(60);
-/// Maximum size of a response body. A hundred thousand devices are about 40 MB.
+/// The maximum size of a response body. A list of 100,000 devices is about 40 MB.
 const ANSWER_BYTES_MAX: u64 = 512 << 20;
 
-/// Bytes of the head of a response to an upgrade.
+/// The maximum size of the status line and headers of an upgrade response.
 const HEAD_BYTES_MAX: usize = 16 << 10;
 
-/// Where the running service is found.
+/// The options that locate the running service.
 #[derive(Debug, Clone, Args)]
 pub(super) struct ServiceArgs {
-    /// Address of the admin listener, or of several nodes separated by commas to use the active one; the token is in the data directory or in MQE_ADMIN_TOKEN [default: the socket in the data directory]
+    /// Address of the admin listener, or of several nodes separated by commas to use the active one; the
+    /// token is in the data directory or in MQE_ADMIN_TOKEN [default: the socket in the data directory]
     #[arg(long, value_name = "ADDR")]
     admin: Option<String>,
     #[command(flatten)]
     pub(super) place: Place,
     #[command(flatten)]
     pub(super) tls: TlsArgs,
-    /// The position in `admin` of the node that was active at the last request.
+    /// The index in `admin` of the node that was active at the last request.
     #[arg(skip)]
     last_active: Arc<AtomicUsize>,
 }
@@ -59,7 +60,7 @@ pub(super) struct Answer {
     pub(super) body: String,
 }
 
-/// The service answered an operation with an error.
+/// An error response from the service to an operation.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {why} (status {status})", if self.is_refusal() { "not done" } else { "outcome unknown" })]
 pub(super) struct NotDone {
@@ -72,13 +73,15 @@ impl NotDone {
         Self { why: answer.body.trim().to_owned(), status: answer.status }
     }
 
-    /// Whether nothing was applied. After a server error that is unknown.
+    /// Returns `true` if the service rejected the operation without applying anything. After a server error,
+    /// the outcome is unknown.
     pub(super) fn is_refusal(&self) -> bool {
         (400..500).contains(&self.status)
     }
 }
 
-/// A service is running but this client may not use it as it is, so trying another way to connect would hide the cause.
+/// The service is running but rejects this client's token or TLS settings. Callers must not fall back to
+/// another way of connecting, which would hide the cause.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Denied {
     #[error("the token is read-only, and this command needs the admin role")]
@@ -91,14 +94,15 @@ pub(super) enum Denied {
     OwnCertificate,
 }
 
-/// Says what to do about a failure to reach the service at `address`.
+/// Adds troubleshooting advice to an error from connecting to the service at `address`.
 fn unreached(error: anyhow::Error, address: &str) -> anyhow::Error {
     if error.is::<Denied>() {
         error
     } else if error.downcast_ref().and_then(TlsError::inside).is_some() {
         error.context(Denied::Tls(address.to_owned()))
     } else {
-        // As text, because a broken pipe would be taken for that of standard output, which is no failure.
+        // Convert the error to text, because a broken pipe would otherwise be mistaken for a closed standard
+        // output, which counts as success.
         anyhow::anyhow!("{error:#}").context(format!(
             "no response from the service at {address} (start it with `mqe-gateway run`, or locate it with --data or --admin)"
         ))
@@ -119,12 +123,12 @@ impl Answer {
 }
 
 impl ServiceArgs {
-    /// A service that is known already.
+    /// Creates the options for a service with a known admin address and data directory.
     pub(super) fn at(admin: String, data: &Path) -> Self {
         Self::of(Some(&admin), &Place::of(data), &TlsArgs::default())
     }
 
-    /// The service of a data directory, perhaps at another address than that says.
+    /// Creates the options for the service of a data directory. `admin` overrides the address recorded there.
     pub(super) fn of(admin: Option<&str>, place: &Place, tls: &TlsArgs) -> Self {
         Self {
             admin: admin.map(str::to_owned),
@@ -134,12 +138,12 @@ impl ServiceArgs {
         }
     }
 
-    /// The JSON of a POST that should succeed, however long it takes.
+    /// Sends a POST request with no timeout and returns the JSON body. Fails on any status other than 200.
     pub(super) fn post_and_wait(&self, path: &str, json: &str) -> anyhow::Result<String> {
         self.ask_within(None, "POST", path, json)?.success()
     }
 
-    /// The answer to a GET.
+    /// Sends a GET request and returns the response.
     pub(super) fn get(&self, path: &str) -> anyhow::Result<Answer> {
         self.ask("GET", path, "")
     }
@@ -189,7 +193,8 @@ impl ServiceArgs {
             );
             stream.write_all(request.as_bytes()).await?;
             stream.flush().await?;
-            // The service sends nothing after the head until the client has spoken.
+            // Reading ahead is safe, because the service sends nothing after the headers until the client has
+            // sent data.
             let mut head = Vec::new();
             while !head.windows(4).any(|end| end == b"\r\n\r\n") && head.len() < HEAD_BYTES_MAX {
                 anyhow::ensure!(stream.read_buf(&mut head).await? > 0, "the response was cut off");
@@ -205,12 +210,12 @@ impl ServiceArgs {
         upgraded.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| unreached(error, &address))
     }
 
-    /// Whether an address was given.
+    /// Returns `true` if an admin address was given explicitly.
     pub(super) fn is_named(&self) -> bool {
         self.admin.is_some()
     }
 
-    /// The answer to a request, whatever its status.
+    /// Sends a request and returns the response, whatever its status.
     pub(super) fn ask(&self, method: &str, path: &str, body: &str) -> anyhow::Result<Answer> {
         self.ask_within(Some(READ_TIME_MAX), method, path, body)
     }
@@ -222,7 +227,8 @@ impl ServiceArgs {
         path: &str,
         body: &str,
     ) -> anyhow::Result<Answer> {
-        // Before the link, whose errors would hide a wrong data directory.
+        // Read the token before connecting, because a connection error would hide that the data directory is
+        // wrong.
         self.token()?;
         self.ask_at(self.link()?, time, method, path, body)
     }
@@ -237,21 +243,23 @@ impl ServiceArgs {
     ) -> anyhow::Result<Answer> {
         let (token, host) = (self.token()?, link.host(&address));
         let send = || exchange((host, host), link, &token, time, method, path, body);
-        // The caller may be inside a runtime, and the TLS transport blocks on its own.
+        // Use a separate thread, because the caller may be inside a Tokio runtime and the TLS transport
+        // blocks on its own runtime.
         let answer = std::thread::scope(|scope| scope.spawn(send).join());
         answer
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
             .map_err(|error| unreached(error, &address))
     }
 
-    /// The JSON of a GET that should succeed.
+    /// Sends a GET request and returns the JSON body. Fails on any status other than 200.
     pub(super) fn get_json(&self, path: &str) -> anyhow::Result<String> {
         self.get(path)?.success()
     }
 
-    /// The data directory.
+    /// Returns the data directory.
     pub(super) fn data(&self) -> anyhow::Result<PathBuf> {
-        // The installed service's token is not sent to another address unless its directory is named.
+        // Do not send the installed service's token to an explicit address unless its directory was also
+        // specified.
         Ok(if self.is_named() {
             self.place.without_system_file().directory()
         } else {
@@ -259,8 +267,10 @@ impl ServiceArgs {
         }?)
     }
 
-    /// Returns the service's address for messages, and the way to it. The admin socket is preferred, because it needs no
-    /// certificate. A service may lack one, and the socket of a killed service or a copied directory refuses connections.
+    /// Returns the service's address, for use in error messages, and the transport that reaches it.
+    ///
+    /// The admin socket is preferred because it needs no certificate. TCP is the fallback, because a service
+    /// may have no socket, and the socket of a killed service or in a copied directory refuses connections.
     fn link(&self) -> anyhow::Result<(String, Link)> {
         let data = self.admin.is_none().then(|| self.data()).transpose()?;
         match data.and_then(|data| Some((connect_to_socket(&data).ok()?, data))) {
@@ -289,7 +299,8 @@ impl ServiceArgs {
         Ok(nodes.swap_remove(chosen))
     }
 
-    /// Asks the nodes for their roles, so that the request itself is sent only once.
+    /// Returns the index of the active node. Probes each node's role first, so that the actual request is
+    /// sent only once.
     fn active_of(&self, nodes: &[String]) -> anyhow::Result<usize> {
         self.token()?;
         let (first, mut reasons) = (self.last_active.load(Ordering::Relaxed), Vec::new());
@@ -310,8 +321,9 @@ impl ServiceArgs {
         anyhow::bail!("found no active node: {}", reasons.join("; "))
     }
 
-    /// Returns the TLS options, if there are any. Without `--admin` and `--ca`, a configuration whose admin listener uses TLS
-    /// supplies that listener's own certificate as the one to trust, whatever names it has.
+    /// Returns the TLS options, or `None` for a plain connection. Without `--admin` and `--ca`, if the
+    /// configured admin listener uses TLS, that listener's own certificate is trusted regardless of the names
+    /// in it.
     fn admin_tls(&self, address: &str) -> anyhow::Result<Option<AdminTls>> {
         let mut files = self.tls.files();
         let mut server = mqe_tls::Server::new(address.rsplit_once(':').map_or(address, |(host, _)| host));
@@ -344,7 +356,7 @@ impl ServiceArgs {
                 })?
             }
         };
-        // It becomes a header line.
+        // Validate the token, because it is written into an HTTP header.
         anyhow::ensure!(
             token.bytes().all(|b| b.is_ascii_graphic()),
             "MQE_ADMIN_TOKEN must contain only visible ASCII characters"
@@ -376,7 +388,8 @@ pub(super) fn path_part(name: &str) -> String {
     utf8_percent_encode(name, NON_ALPHANUMERIC).to_string()
 }
 
-/// Calls `attempt` with each address of `HOST:PORT` until it succeeds. Returns the last error if it never does.
+/// Calls `attempt` with each address of `HOST:PORT` until it succeeds. Returns the last error if it never
+/// does.
 fn first_reachable<T>(
     address: impl ToSocketAddrs,
     mut attempt: impl FnMut(SocketAddr) -> anyhow::Result<T>,
@@ -506,7 +519,7 @@ mod tests {
 
     #[test]
     fn the_next_address_is_tried_if_the_connection_fails() {
-        // Bound but not listening: it refuses connections, and no other test can take its port.
+        // A socket that is bound but not listening refuses connections, and no other test can take its port.
         let closed = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
         closed.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
         let refusing = closed.local_addr().unwrap().as_socket().unwrap();

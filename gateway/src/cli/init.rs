@@ -1,4 +1,5 @@
-//! `init`: the files that somebody starts from, and what an administrator of IBM MQ has to define for a gateway.
+//! `init`: writes a starter configuration, or prints the definitions that an IBM MQ administrator must create
+//! for a gateway.
 
 pub(super) mod ibm_mq;
 mod production;
@@ -14,7 +15,7 @@ use super::owner;
 use super::place::Place;
 use crate::settings::{ANNOTATED, DEFAULT_FILE};
 
-/// Name and content of the example script.
+/// The file name and contents of the example script.
 const SCRIPT: (&str, &str) = ("objects.mqsc", include_str!("../../examples/objects.mqsc"));
 
 #[derive(Debug, Args)]
@@ -27,8 +28,8 @@ pub(super) struct InitArgs {
     /// Output directory; created if missing
     #[arg(value_name = "DIR", default_value = ".")]
     directory: PathBuf,
-    /// Write a secure configuration and a first certificate: TLS, passwords and tokens, no developer objects and
-    /// no puts between devices
+    /// Write a secure configuration and a first certificate: TLS, passwords and tokens, no developer objects
+    /// and no puts between devices
     #[arg(long, conflicts_with = "ibm_mq")]
     production: bool,
     /// Host name or address for that certificate, in addition to localhost; can be repeated
@@ -57,7 +58,7 @@ pub(super) fn run(args: &InitArgs) -> anyhow::Result<()> {
     write_new(&args.directory, [(DEFAULT_FILE, ANNOTATED), SCRIPT])
 }
 
-/// Writes files by name and content, or none if one of them exists.
+/// Writes `files`, given as name and contents. Writes nothing if any of them already exists.
 fn write_new(directory: &Path, files: [(&str, &str); 2]) -> anyhow::Result<()> {
     let files = files.map(|(name, text)| (directory.join(name), text));
     if let Some((file, _)) = files.iter().find(|(file, _)| file.symlink_metadata().is_ok()) {

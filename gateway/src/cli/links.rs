@@ -1,4 +1,4 @@
-//! The commands under their own names: links to this program, and what a call through one means.
+//! Installs symbolic links under the IBM MQ tool names, and dispatches invocations made through those links.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Write};
@@ -9,7 +9,7 @@ use clap::{Args, Command};
 
 use crate::cli::PROGRAM;
 
-/// Commands that IBM MQ has under these names.
+/// The commands that have the same names as IBM MQ tools.
 const NAMES: &[&str] = &[
     "runmqsc", "amqsput", "amqsget", "amqsbcg", "runmqtrm", "mqrc", "runmqdlq", "dspmq", "dmpmqcfg",
     "setmqaut", "dspmqaut", "dmpmqaut",
@@ -26,30 +26,31 @@ pub(super) struct LinksArgs {
     force: bool,
 }
 
-/// What stands where a link should be.
+/// The file system entry found at the path of a link to be installed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum There {
     Nothing,
-    /// What is wanted.
+    /// A link that already points to this executable.
     Ours,
-    /// A link to something else.
+    /// A symbolic link to another target.
     Link,
-    /// No link at all.
+    /// An entry that is not a symbolic link.
     File,
 }
 
-/// The names that are commands of this program.
+/// Returns the entries of `NAMES` that are subcommands of `program`.
 fn names(program: &Command) -> impl Iterator<Item = &'static str> {
     NAMES.iter().copied().filter(|name| program.find_subcommand(name).is_some())
 }
 
-/// The command that the program is called by, if it is called through a link.
+/// Returns the tool name in `arg0` if the program was invoked through one of its links.
 pub(super) fn called_by(program: &Command, arg0: Option<&OsStr>) -> Option<&'static str> {
     let called = Path::new(arg0?).file_name()?;
     names(program).find(|name| called == *name)
 }
 
-/// The command line of the program, or of the one command that it was called by. Then usage and errors name that.
+/// Returns the parser and arguments to use. If the program was invoked through a link, the parser treats the
+/// link's name as the command, so that usage and error messages show that name.
 pub(super) fn command_line(program: Command, mut args: Vec<OsString>) -> (Command, Vec<OsString>) {
     match called_by(&program, args.first().map(OsString::as_os_str)) {
         Some(name) => {
@@ -66,7 +67,7 @@ pub(super) fn run(args: &LinksArgs, program: &Command) -> anyhow::Result<()> {
     install(&args.directory, &executable, &names, args.force, &mut io::stdout())
 }
 
-/// All of them, or none if one is in the way.
+/// Creates all the links, or none if any path is already taken by something else.
 fn install(
     directory: &Path,
     executable: &Path,
@@ -114,12 +115,13 @@ fn look(path: &Path, executable: &Path) -> io::Result<There> {
     Ok(if same { There::Ours } else { There::Link })
 }
 
-/// In one step: whoever calls the name meanwhile finds the old link or the new one.
+/// Creates or replaces the link atomically, so that a concurrent invocation finds either the old link or the
+/// new one.
 fn link(path: &Path, executable: &Path) -> io::Result<()> {
     let mut unfinished = path.as_os_str().to_owned();
     unfinished.push(format!(".{PROGRAM}-new"));
     let unfinished = PathBuf::from(unfinished);
-    // Of a call that was cut off.
+    // Remove a temporary link left by an interrupted run.
     if unfinished.is_symlink() {
         std::fs::remove_file(&unfinished)?;
     }

@@ -1,4 +1,4 @@
-//! Completions for shells, and manual pages: both from the definitions that the command line itself has.
+//! Generates shell completions and man pages from the command-line definition.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -25,14 +25,14 @@ pub(super) struct ManArgs {
     directory: PathBuf,
 }
 
-/// Prints a script that the shell reads.
+/// Prints the completion script for the selected shell.
 pub(super) fn completions(args: &CompletionsArgs, mut program: Command) -> anyhow::Result<()> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut program, PROGRAM, &mut script);
     Ok(io::stdout().write_all(&script)?)
 }
 
-/// Writes a page for the program and one for each command.
+/// Writes a man page for the program and one for each command.
 pub(super) fn pages(args: &ManArgs, program: Command) -> anyhow::Result<()> {
     let directory = &args.directory;
     std::fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;

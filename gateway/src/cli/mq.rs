@@ -1,4 +1,4 @@
-//! Commands that bear the names of IBM MQ tools, and what they share.
+//! Commands named after IBM MQ tools, and their shared helpers.
 
 pub(super) mod amqsbcg;
 pub(super) mod amqsget;

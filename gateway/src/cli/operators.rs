@@ -1,5 +1,5 @@
-//! `operators list|add|remove`: named tokens for the admin API. The service need not run; if it does, the next request sees the
-//! change.
+//! `operators list|add|remove`: manages named tokens for the admin API. The service does not have to be
+//! running. If it is, changes apply from its next request.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -108,7 +108,7 @@ pub(super) fn run(args: &OperatorsArgs) -> anyhow::Result<()> {
     }
 }
 
-/// Removes an operator and records that. Returns whether the operator existed.
+/// Removes an operator and records the removal in the audit trail. Returns `true` if the operator existed.
 pub(super) fn remove(place: &Place, name: &str) -> anyhow::Result<bool> {
     let existed = place.with_accounts(|files| {
         let exists = Operators::read(files)?.iter().any(|(known, _)| known == name);

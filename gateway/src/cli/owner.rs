@@ -1,14 +1,15 @@
-//! Makes the files that root creates belong to the service's user, who could not read them otherwise.
+//! Makes files created by root belong to the service's user, who otherwise could not read them.
 //!
-//! Only the file-system user id changes, and root keeps its access to the files that it names on the command line. The id
-//! belongs to the calling thread and to the threads that it starts later, so a command adopts an owner before it starts any.
+//! Only the file system user id changes, and root keeps its access to the files named on the command line.
+//! That id applies to the calling thread and to threads that it starts later, so a command must adopt an
+//! owner before it starts any threads.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use anyhow::Context;
 
-/// A user other than root, and a group.
+/// The user and group ids of a non-root file owner.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Owner {
     user: u32,
@@ -21,7 +22,7 @@ impl Owner {
         (file.uid() != 0).then(|| Self { user: file.uid(), group: file.gid() })
     }
 
-    /// Transfers a directory that belongs to root, such as a new mount point.
+    /// Changes the ownership of `directory` to this owner if it belongs to root, as a new mount point does.
     pub(super) fn take(self, directory: &Path) -> anyhow::Result<()> {
         if Self::of(directory).is_some() {
             return Ok(());
@@ -31,8 +32,9 @@ impl Owner {
     }
 }
 
-/// Makes root create files for the owner of `target`. If that is missing or root's, the owner is taken from `related`, and
-/// then from the directory in which `target` will be created. Returns the owner, if it has changed.
+/// When running as root, makes new files belong to the owner of `target`. If `target` is missing or owned by
+/// root, uses the owner of `related`, and then that of the directory in which `target` will be created.
+/// Returns the adopted owner, if any.
 pub(super) fn adopt(target: &Path, related: &[&Path]) -> Option<Owner> {
     if !rustix::process::geteuid().is_root() {
         return None;
@@ -40,7 +42,7 @@ pub(super) fn adopt(target: &Path, related: &[&Path]) -> Option<Owner> {
     let target = std::path::absolute(target).ok()?;
     let nearest = target.ancestors().find(|path| path.exists());
     let owner = [target.as_path()].iter().chain(related).chain(&nearest).find_map(|path| {
-        // The files of a store show who runs its service, even if that is root.
+        // The owner of a store's files is the user that runs its service, even if that is root.
         let format = path.join("format");
         if format.exists() { Some(Owner::of(&format)) } else { Owner::of(path).map(Some) }
     })??;
@@ -48,10 +50,11 @@ pub(super) fn adopt(target: &Path, related: &[&Path]) -> Option<Owner> {
     Some(owner)
 }
 
-/// Refuses to go on if a new file in a data directory would not belong to the user of its service.
+/// Fails if new files in a data directory would not belong to the service's user.
 pub(super) fn refuse_other_user(directory: &Path) -> anyhow::Result<()> {
     let Some(Owner { user, .. }) = Owner::of(&directory.join("format")) else { return Ok(()) };
-    // A network file system may map user ids, so only a real file tells. If none can be created, the command fails later.
+    // Check with a real file, because a network file system may map user ids. If none can be created, the
+    // command fails later.
     let probe = tempfile::tempfile_in(directory).and_then(|file| file.metadata());
     anyhow::ensure!(
         probe.ok().is_none_or(|file| file.uid() == user),
@@ -62,7 +65,8 @@ pub(super) fn refuse_other_user(directory: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// If root runs the command and another user owns the data directory, runs `work` as that user. Returns the user's id too.
+/// If running as root and another user owns the data directory, runs `work` as that user. Returns the user's
+/// id and the result.
 pub(super) fn as_service_user<T: Send>(
     directory: &Path,
     work: impl FnOnce() -> T + Send,
@@ -98,7 +102,8 @@ fn create_files_as(Owner { user, group }: Owner) {
     let Ok(before) = capabilities(None) else { return };
     nix::unistd::setfsgid(group.into());
     nix::unistd::setfsuid(user.into());
-    // The change has cleared the capabilities for file access. Without them, a file that is root's alone gives an error.
+    // Restore the file access capabilities, which changing the ids has cleared. Without them, files that only
+    // root can access would fail to open.
     let _ = set_capabilities(None, before);
 }
 

@@ -1,4 +1,5 @@
-//! Reads a password from a file, the environment or the terminal. Never from the command line, which other users can see.
+//! Reads a password from a file, the environment or the terminal, but never from the command line, which
+//! other users can see.
 
 use std::io::IsTerminal;
 use std::path::Path;
@@ -9,11 +10,11 @@ use mq_channel::Password;
 /// The environment variable that holds the password.
 const VARIABLE: &str = "MQ_PASSWORD";
 
-/// Bytes of a password that MQ's clients can send (MQCSP, MQ_CSP_PASSWORD_LENGTH).
+/// The maximum password length in bytes that MQ clients can send in an MQCSP (MQ_CSP_PASSWORD_LENGTH).
 const LENGTH_MAX: usize = 256;
 
-/// Returns the first line of `file` (`-` is standard input), else the environment variable, else prompts.
-/// A new password (`is_new`) is prompted for twice.
+/// Reads a password from the first line of `file` (`-` is standard input), or else from the environment
+/// variable, or else from a prompt. A new password (`is_new`) is prompted for twice.
 pub(super) fn password_of(user: &str, file: Option<&Path>, is_new: bool) -> anyhow::Result<Password> {
     let password = if file == Some(Path::new("-")) {
         user_input::first_line_of_stdin().context("cannot read the password from standard input")?
@@ -37,7 +38,8 @@ pub(super) fn password_of(user: &str, file: Option<&Path>, is_new: bool) -> anyh
     checked(user, password)
 }
 
-/// Like [`password_of`], but takes the first line of redirected standard input instead of prompting, as IBM MQ's `-u` does.
+/// Like [`password_of`], but takes the first line of redirected standard input instead of prompting, as IBM
+/// MQ's `-u` does.
 pub(super) fn password_or_first_line(user: &str, file: Option<&Path>) -> anyhow::Result<Password> {
     if file.is_some() || std::env::var_os(VARIABLE).is_some() || std::io::stdin().is_terminal() {
         return password_of(user, file, false);
@@ -47,7 +49,7 @@ pub(super) fn password_or_first_line(user: &str, file: Option<&Path>) -> anyhow:
 
 fn checked(user: &str, password: String) -> anyhow::Result<Password> {
     if password.ends_with(char::is_whitespace) {
-        // `echo secret > file` adds one in cmd.exe.
+        // In cmd.exe, `echo secret > file` adds a trailing space.
         eprintln!(
             "{}: warning: the password of {user} ends with a blank, which counts as part of it",
             super::PROGRAM

@@ -1,9 +1,11 @@
-//! The one rule by which every command finds the configuration and the data directory.
+//! Locates the configuration file and the data directory, in the same way for every command.
 //!
-//! The configuration is `--config`, else `./mqe-gateway.toml`, else the system's file, else the defaults. The data directory
-//! is `--data`, else `MQE_DATA`, else `[store] directory` of the configuration.
+//! The configuration is the first of: `--config`, `./mqe-gateway.toml`, the system-wide file, and the
+//! defaults. The data directory is the first of: `--data`, `MQE_DATA`, and `[store] directory` in the
+//! configuration.
 //!
-//! The system's file applies only if nothing points to another gateway: not with `--data`, and not beside `./mqe-data`.
+//! The system-wide file is ignored if anything points to another gateway, that is, if `--data` is given or
+//! `./mqe-data` exists.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -14,37 +16,39 @@ use clap::Args;
 use super::{PROGRAM, owner};
 use crate::settings::{Config, Overrides, Problems, StoreSection, file_to_read};
 
-/// The configuration that the package's service uses.
+/// The system-wide configuration file, which the packaged service uses.
 const SYSTEM_FILE: &str = "/etc/mqe-gateway/mqe-gateway.toml";
 
 #[derive(Debug, Clone, Default, Args)]
 pub(super) struct Place {
-    /// Configuration file [default: ./mqe-gateway.toml if present, otherwise /etc/mqe-gateway/mqe-gateway.toml]
+    /// Configuration file [default: ./mqe-gateway.toml if present, otherwise
+    /// /etc/mqe-gateway/mqe-gateway.toml]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Data directory [default: from the configuration, otherwise mqe-data]
     #[arg(long, value_name = "DIR", env = "MQE_DATA")]
     data: Option<PathBuf>,
-    /// The directory of the configuration, which is read once.
+    /// The cached data directory from the configuration file.
     #[arg(skip)]
     configured: OnceLock<Result<PathBuf, Problems>>,
-    /// The system's file if it applies. It is decided once, because the command may create `./mqe-data`.
+    /// The system-wide file, if it applies. The choice is cached because the command may create `./mqe-data`,
+    /// which would change it.
     #[arg(skip)]
     system: OnceLock<Option<PathBuf>>,
 }
 
 impl Place {
-    /// A data directory that is known already.
+    /// Creates the options for a known data directory.
     pub(super) fn of(data: &Path) -> Self {
         Self { data: Some(data.to_owned()), ..Self::default() }
     }
 
-    /// The place of a command that has `--config` but no `--data`.
+    /// Creates the options for a command that has `--config` but no `--data`.
     pub(super) fn of_file(config: Option<&Path>) -> Self {
         Self { config: config.map(Path::to_owned), ..Self::default() }
     }
 
-    /// Returns the same place, except that the system's file never applies.
+    /// Returns a copy that never uses the system-wide configuration file.
     pub(super) fn without_system_file(&self) -> Self {
         Self { config: self.config.clone(), data: self.data.clone(), system: None.into(), ..Self::default() }
     }
@@ -58,7 +62,8 @@ impl Place {
         file_to_read(self.config.as_deref()).or_else(|| self.system.get_or_init(system).clone())
     }
 
-    /// Whether `--config` or `--data` was typed, as opposed to taken from the environment.
+    /// Returns `true` if `--config` or `--data` was given on the command line rather than through the
+    /// environment.
     pub(super) fn is_on_command_line(&self) -> bool {
         let is_data = |arg: OsString| arg == "--data" || arg.as_encoded_bytes().starts_with(b"--data=");
         self.config.is_some() || std::env::args_os().any(is_data)
@@ -73,7 +78,8 @@ impl Place {
         Config::load(self.file().as_deref(), &self.overrides())
     }
 
-    /// Loads what is valid of the configuration, so that an error elsewhere in it does not hide the running service.
+    /// Loads the valid parts of the configuration, so that an unrelated error does not prevent finding the
+    /// running service.
     pub(super) fn valid_settings(&self) -> Config {
         Config::examine(self.file().as_deref(), &self.overrides()).1
     }
@@ -86,7 +92,8 @@ impl Place {
         }
     }
 
-    /// Returns the data directory for a command that writes to it, and makes the new files readable for the service.
+    /// Returns the data directory for a command that writes to it, and makes the new files readable for the
+    /// service.
     pub(super) fn directory_to_change(&self) -> anyhow::Result<PathBuf> {
         let directory = self.directory()?;
         let file = self.file().filter(|_| !directory.exists());
@@ -95,7 +102,8 @@ impl Place {
         Ok(directory)
     }
 
-    /// Returns a warning if no service may be using the data directory: it is missing, or it is the default and has no store.
+    /// Returns a warning if the data directory is probably not used by any service, because it is missing or
+    /// is the default and has no store.
     pub(super) fn stray_warning(&self) -> Result<Option<String>, Problems> {
         let (directory, is_default) = (self.directory()?, self.data.is_none() && self.file().is_none());
         let state = match directory.exists() {
@@ -103,7 +111,7 @@ impl Place {
             true if is_default && !store::tools::is_data_directory(&directory) => "has no store",
             true => return Ok(None),
         };
-        // An error means that the file's directory exists, but is closed to this user.
+        // An error means that the file's directory exists but this user cannot access it.
         let installed = system_file().filter(|file| is_default && file.try_exists().unwrap_or(true));
         let remedy = match installed {
             Some(file) => format!(
@@ -116,7 +124,8 @@ impl Place {
         Ok(Some(format!("{PROGRAM}: warning: the data directory {} {state}; {remedy}", directory.display())))
     }
 
-    /// Runs `work` on the directory with the users and operators. Those of a mirrored gateway are in its database.
+    /// Runs `work` on the directory that holds the users and operators files. For a mirrored gateway, these
+    /// come from its database.
     pub(super) fn with_accounts<T>(
         &self,
         work: impl FnOnce(&Path) -> anyhow::Result<T>,
@@ -124,8 +133,11 @@ impl Place {
         crate::ha::accounts::with_files(&self.valid_settings(), &self.directory()?, work)
     }
 
-    /// An error elsewhere in the file must not cut an operator off from a running service. But the error may be what hides
-    /// `[store] directory`, so the default is then accepted only if it holds a store, and with a warning.
+    /// Reads the data directory from the configuration.
+    ///
+    /// An unrelated error in the file must not lock an operator out of a running service. However, the error
+    /// may have hidden `[store] directory`, so the default is then accepted only if it holds a store, and
+    /// with a warning.
     fn read_directory(&self) -> Result<PathBuf, Problems> {
         let (file, config, problems) = Config::examine(self.file().as_deref(), &Overrides::default());
         let directory = config.store.directory;
@@ -142,7 +154,8 @@ impl Place {
     }
 }
 
-/// Returns the path of the system's file. `MQE_SYSTEM_CONFIG` names another one, or none if it is empty.
+/// Returns the path of the system-wide configuration file. `MQE_SYSTEM_CONFIG` overrides the path, or
+/// disables the file if it is empty.
 fn system_file() -> Option<PathBuf> {
     let file = std::env::var_os("MQE_SYSTEM_CONFIG").unwrap_or_else(|| SYSTEM_FILE.into());
     (!file.is_empty()).then(|| file.into())

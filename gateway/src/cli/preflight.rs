@@ -1,7 +1,7 @@
 //! `sources test`: checks a source against its queue manager, without the service.
 //!
-//! `connect` checks the way in, `objects` the queues, permissions and limits, and `trace` records the segments. No application
-//! message is read, and nothing is committed.
+//! `connect` checks connectivity and login, `objects` checks queues, permissions and limits, and `trace`
+//! records the protocol segments. No application message is read, and nothing is committed.
 
 mod connect;
 mod objects;
@@ -87,7 +87,8 @@ pub(super) fn run(args: &TestArgs) -> anyhow::Result<()> {
 }
 
 impl Preflight<'_> {
-    /// An address that does not answer may be a standby, so it is a failure only if none does.
+    /// Checks each address of the source. An unreachable address may be a standby, so it is a failure only if
+    /// none is reachable.
     async fn check_addresses(&mut self) {
         let (settings, mut answered) = (self.settings, false);
         for (index, endpoint) in settings.endpoints.iter().enumerate() {
@@ -105,10 +106,10 @@ impl Preflight<'_> {
         self.report(Outcome::Ok, check, detail, "");
     }
 
-    /// Prints a check. `fix` is MQSC, in which advice is a comment.
+    /// Records and prints the result of a check. `fix` is MQSC, with any advice written as MQSC comments.
     fn report(&mut self, outcome: Outcome, check: impl Display, detail: impl Display, fix: &str) {
         self.outcomes.push(outcome);
-        // A detail may quote the other end.
+        // Replace control characters, because the detail may quote text from the peer.
         let (check, detail) = (check.to_string(), detail.to_string().replace(char::is_control, "?"));
         let word = match outcome {
             Outcome::Ok => "ok",
@@ -116,7 +117,8 @@ impl Preflight<'_> {
             Outcome::Failed => "FAILED",
         };
         let mut text = format!("{word:8} {check}: {detail}\n");
-        // Not indented, so that it can be pasted: an MQSC comment starts in the first column.
+        // Print the fix unindented so that it can be pasted, because an MQSC comment must start in the first
+        // column.
         if !fix.is_empty() {
             text += &format!("\n{}\n\n", fix.trim_end());
         }
@@ -127,7 +129,7 @@ impl Preflight<'_> {
                 .to_string()
                 + "\n";
         }
-        // The exit status reports the result even if nobody reads the output.
+        // Ignore write errors, because the exit status still reports the result.
         let _ = io::stdout().write_all(user_input::escape_lines(&text).as_bytes());
     }
 }

@@ -1,4 +1,4 @@
-//! `run`: configuration, log and runtime; then the service has the word.
+//! `run`: sets up the configuration and logging, then starts the service.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -78,8 +78,8 @@ impl Settings {
 }
 
 pub(super) fn run(args: &RunArgs, registry: Registry) -> anyhow::Result<()> {
-    // Settled once: to a reload a file that has gone is an error, and not the wish for all defaults.
-    // A trial on a machine with the package must not open the installed service's store.
+    // Resolve the file once, so that a reload treats a deleted file as an error instead of reverting to the
+    // defaults. Ignore the system-wide file, so that a trial run does not open the installed service's store.
     let (file, overrides) = (args.settings.place.without_system_file().file(), args.settings.overrides());
     if let Some(system) = args.settings.place.file().filter(|_| file.is_none()) {
         eprintln!(
@@ -96,9 +96,10 @@ pub(super) fn run(args: &RunArgs, registry: Registry) -> anyhow::Result<()> {
     service::run(config, invocation, super::check::refuse_unusable)
 }
 
-/// Nobody is let in from outside by mistake.
+/// Fails if a listener is reachable from other hosts without credentials, unless `--insecure` was given.
 pub(super) fn refuse_exposed(config: &Config) -> anyhow::Result<()> {
-    // Without --insecure, an MQ listener that has no users admits only certificates that a channel or record names.
+    // Without --insecure, an MQ listener that has no users admits only certificates that are named in a
+    // channel or CHLAUTH record.
     let takes_certificates =
         config.listener_files(QueueManager::NAME).is_some_and(|files| files.ca.is_some());
     let exposed: Vec<String> = without_credentials(config)?

@@ -1,4 +1,4 @@
-//! `store`: whether the store is whole, what is in it, backups, and what can be saved when it is not.
+//! `store`: checks, inspects, backs up, restores and salvages the message store.
 
 mod backup;
 mod generations;
@@ -175,14 +175,14 @@ fn salvage(from: &Path, to: &Path, dry_run: bool, as_json: bool) -> anyhow::Resu
     Ok(copy.print(as_json)?)
 }
 
-/// The report of a command that copies a store, in both forms.
+/// The report of a command that copies a store, as both JSON and text.
 struct CopyReport {
     json: Value,
     text: String,
 }
 
 impl CopyReport {
-    /// Adds to a report what a copy of `from` leaves out.
+    /// Creates the report, adding a list of the files that a copy of `from` omits.
     fn of(from: &Path, mut json: Value, mut text: String) -> Self {
         let left_out = tools::left_out(from);
         show::sentences(&mut text, "Omitted:", &left_out);
@@ -207,7 +207,8 @@ fn check(data: &DataArgs) -> anyhow::Result<()> {
     let directory = data.place.directory()?;
     let report = shown("check", || tools::check(&directory));
     let mut report = report.map_err(|error| when_stopped(error, "check"))?;
-    // The store copies these files without knowing what they must contain. In a backup they have checksums.
+    // Validate these files here, because the store copies them without parsing them. In a backup, checksums
+    // cover them.
     let beside = [
         (tools::USERS_FILE, users::read(&directory).err()),
         (tools::OPERATORS_FILE, crate::admin::Operators::read(&directory).err()),
@@ -231,7 +232,8 @@ fn check(data: &DataArgs) -> anyhow::Result<()> {
     if report.is_damaged() { Err(Said.into()) } else { Ok(()) }
 }
 
-/// Only stat and backup know how to ask a running service.
+/// Adds advice to the error for a store that is in use. Only `stat` and `backup` work through a running
+/// service.
 fn when_stopped(error: StoreError, command: &str) -> anyhow::Error {
     if !matches!(error, StoreError::InUse { .. }) {
         return error.into();

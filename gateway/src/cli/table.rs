@@ -1,24 +1,24 @@
-//! Columns for people: as wide as needed, numbers to the right.
+//! Formats text tables, with columns sized to their contents and numbers right-aligned.
 
 use std::fmt::Write;
 
 pub(super) use crate::report::human::{age, bytes, date_time, time, time_and_age};
 use user_input::escape;
 
-/// Lays rows out below a heading. Columns whose rows are all numbers go to the right.
+/// Formats `rows` below a heading. Columns that contain only numbers are right-aligned.
 pub(super) fn table(heading: &[&str], rows: &[Vec<String>]) -> String {
     Table::new(heading).rows(rows)
 }
 
-/// Lays out one row for each item.
+/// Formats a table with one row for each item.
 pub(super) fn table_of<T>(heading: &[&str], items: &[T], row: impl Fn(&T) -> Vec<String>) -> String {
     table(heading, &items.iter().map(row).collect::<Vec<_>>())
 }
 
-/// A table whose rows come in parts. Columns grow as needed.
+/// A table that is printed in batches of rows. Columns widen as needed.
 pub(super) struct Table<'a> {
     heading: &'a [&'a str],
-    /// Empty until the heading is printed.
+    /// The column widths so far. Empty until the heading has been printed.
     widths: Vec<usize>,
 }
 
@@ -48,7 +48,7 @@ impl<'a> Table<'a> {
             let mut line = String::new();
             for (column, width) in self.widths.iter().enumerate() {
                 let text = cell(row, column);
-                // A String takes everything that is written to it.
+                // Writing to a `String` cannot fail.
                 let _ = if numbers[column] {
                     write!(line, "{text:>width$}  ")
                 } else {
@@ -62,7 +62,8 @@ impl<'a> Table<'a> {
     }
 }
 
-/// Names and values below each other. Values may be a stranger's: none does anything to a terminal.
+/// Formats name-value pairs as aligned lines. Values may be untrusted, so terminal control characters are
+/// escaped.
 pub(super) fn pairs(lines: &[(&str, String)]) -> String {
     let width = lines.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
     lines.iter().map(|(name, value)| format!("{name:<width$}  {}\n", escape(value))).collect()

@@ -1,4 +1,4 @@
-//! What the command line takes and what it does not.
+//! Tests of command-line parsing.
 
 use clap::CommandFactory;
 
@@ -74,7 +74,7 @@ fn a_link_is_called_like_the_command() {
     let usage = |args: &[&str]| parse(args).unwrap_err().to_string();
     assert!(usage(&["bin/amqsget"]).contains("Usage: amqsget <QUEUE>"), "{}", usage(&["bin/amqsget"]));
     assert!(usage(&["mqe-gateway", "amqsget"]).contains("Usage: mqe-gateway amqsget <QUEUE>"));
-    // Not a name that IBM MQ has: whoever renames the program has the program.
+    // Under a name that is not an IBM MQ tool, the program keeps its full command line.
     assert!(usage(&["run"]).contains("Usage: run <COMMAND>"), "{}", usage(&["run"]));
     assert!(parse(&[]).is_err());
 }

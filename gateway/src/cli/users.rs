@@ -1,4 +1,5 @@
-//! `users list|add|passwd|groups|remove`: who can log in. The service need not run; where it does, the next connection finds the change.
+//! `users list|add|passwd|groups|remove`: manages the users who can log in. The service does not have to be
+//! running. If it is, changes apply from the next connection.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -104,7 +105,7 @@ pub(super) fn run(args: &UsersArgs) -> anyhow::Result<()> {
     warning.inspect(|warning| eprintln!("{warning}"));
     apply(args)?;
     let entry = Entry::new(Who::this_process(), act, serde_json::json!({ "user": user, "groups": groups }));
-    // Full files are renamed by the service, which knows their size.
+    // Only the service rotates the audit file, because it knows the size limit.
     Audit::new(&directory, u64::MAX)
         .record_blocking(&entry)
         .context("the change was made, but could not be recorded in the audit trail")?;
@@ -125,7 +126,7 @@ fn apply(args: &UsersArgs) -> anyhow::Result<()> {
         UsersCommand::Add { named: Named { user, place }, groups, password_file } => {
             check_name(user)?;
             let groups = check_groups(groups)?;
-            // Before anybody types a password in vain.
+            // Check before prompting, so that the password is not typed in vain.
             anyhow::ensure!(
                 !place.with_accounts(users::read)?.contains_key(user),
                 "user {user} already exists"
@@ -145,7 +146,7 @@ fn apply(args: &UsersArgs) -> anyhow::Result<()> {
         }
         UsersCommand::Groups { named: Named { user, place }, groups } => {
             let (groups, directory) = (check_groups(groups)?, place.directory()?);
-            // First, so that a mistake creates no directory.
+            // Look the user up first, so that a mistyped command does not create a directory.
             find(&mut place.with_accounts(users::read)?, user, &directory)?;
             change(place, |users| {
                 find(users, user, &directory)?.groups = groups;
@@ -187,7 +188,7 @@ fn find<'a>(users: &'a mut UserTable, user: &str, directory: &Path) -> anyhow::R
     users.get_mut(user).with_context(|| format!("user {user} not found in {}{near}", directory.display()))
 }
 
-/// Message descriptors have room for so many characters, and MQSC for no others.
+/// Checks that a user name fits in a message descriptor and contains only characters that MQSC allows.
 fn check_name(user: &str) -> anyhow::Result<()> {
     check_word("user", user, UserId::BLANK.as_bytes().len())
 }

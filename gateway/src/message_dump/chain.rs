@@ -1,4 +1,4 @@
-//! The headers of a message one behind the other, and the data behind them.
+//! Splits a message into its chain of MQ headers and the data that follows them.
 
 use mq_wire::{
     Ccsid, Coding, DecodeError, Described, Folder, FormatName, Mqdlh, Mqmde, Mqrfh2, Mqtm, Mqxqh,
@@ -9,66 +9,67 @@ use super::pcf;
 use super::shown::Shown;
 use super::structures;
 
-/// Headers that are looked at; what is behind them is data.
+/// The maximum number of headers to decode. Anything after them is treated as data.
 const HEADERS_MAX: usize = 256;
 
-/// Formats of messages in PCF.
+/// The format names of PCF messages.
 const PCF: [FormatName; 3] = [FormatName::ADMIN, FormatName::EVENT, FormatName::PCF];
 
-/// A message as its parts.
+/// A message split into headers and data.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Parts {
     pub(super) headers: Vec<Header>,
-    /// What the last header, or the descriptor, says of the data.
+    /// The format, encoding and CCSID of the data, from the last header or the descriptor.
     pub(super) described: Described,
-    /// Where the data begins.
+    /// The offset at which the data starts.
     pub(super) at: usize,
-    /// Why there is data where a header should be.
+    /// The reason why an expected header could not be decoded and is shown as data.
     pub(super) problem: Option<String>,
 }
 
-/// A header that could be read.
+/// A decoded header.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Header {
-    /// The structure's name.
+    /// The structure's name, such as MQDLH.
     pub(super) name: &'static str,
-    /// Where it begins in the data.
+    /// The header's offset in the message.
     pub(super) at: usize,
-    /// Its bytes.
+    /// The header's length in bytes.
     pub(super) length: usize,
     pub(super) fields: Vec<Shown>,
-    /// Of an MQRFH2.
+    /// The folders, if the header is an MQRFH2.
     pub(super) folders: Vec<FolderShown>,
 }
 
 /// A folder of an MQRFH2.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct FolderShown {
-    /// As it stands there, without the padding.
+    /// The folder's raw text, without padding.
     pub(super) text: String,
-    /// What it says, or why it cannot be read.
+    /// The parsed folder, or the parse error.
     pub(super) read: Result<FolderRead, String>,
 }
 
-/// A folder that could be read.
+/// A successfully parsed folder.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct FolderRead {
     pub(super) name: String,
     pub(super) properties: Vec<PropertyShown>,
 }
 
-/// An element of a folder with a value.
+/// A message property prepared for display: a folder element that has a value.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct PropertyShown {
-    /// With the names of the elements around it.
+    /// The property name, qualified by the names of its enclosing elements.
     pub(crate) name: String,
-    /// The type as the attribute `dt` says it; blank for text.
+    /// The type as given by the `dt` attribute, or empty for a string.
     pub(super) kind: &'static str,
-    /// A number or a truth is one.
+    /// The value. Numbers and booleans keep their JSON types.
     pub(crate) value: serde_json::Value,
 }
 
-/// What a header is, and what it says of what follows; `None` if nothing follows that is described.
+/// The result of decoding one header. `next` describes what follows it, or is `None` if the header does not
+/// describe that.
 struct Read {
     name: &'static str,
     fields: Vec<Shown>,
@@ -77,7 +78,7 @@ struct Read {
 }
 
 impl Parts {
-    /// Reads as many headers as there are.
+    /// Decodes all the headers at the start of `data`.
     pub(super) fn of(described: Described, data: &[u8]) -> Self {
         let mut parts = Self { headers: Vec::new(), described, at: 0, problem: None };
         while parts.headers.len() < HEADERS_MAX {
@@ -108,7 +109,7 @@ impl Parts {
         parts
     }
 
-    /// A message in PCF, which is the rest of the data.
+    /// Decodes the rest of `data` as a PCF message.
     fn commands(&mut self, coding: Coding, data: &[u8]) {
         match pcf::message(coding, &data[self.at..]) {
             Ok(fields) => {
@@ -122,14 +123,14 @@ impl Parts {
     }
 }
 
-/// What a header leaves open is as it was before.
+/// Fills in the CCSID and encoding that `next` leaves unspecified from the preceding description.
 fn resolved(next: Described, before: Described) -> Described {
     let ccsid = if matches!(next.ccsid, Ccsid::INHERIT | Ccsid::Q_MGR) { before.ccsid } else { next.ccsid };
     let encoding = if next.encoding.0 == 0 { before.encoding } else { next.encoding };
     Described { format: next.format, encoding, ccsid }
 }
 
-/// A format that announces a header of which the fields are not known here.
+/// Returns an explanation if `format` indicates a header that this module cannot decode.
 fn not_shown(format: FormatName, has_data: bool) -> Option<String> {
     const KNOWN: [FormatName; 6] = [
         FormatName::CICS,
@@ -147,7 +148,7 @@ fn not_shown(format: FormatName, has_data: bool) -> Option<String> {
     (is_unknown && has_data).then(|| format!("unknown header {name}"))
 }
 
-/// The header that this format announces; `None` if it announces none that is known.
+/// Decodes the header that `format` indicates. Returns `None` if it does not indicate a supported header.
 fn header(format: FormatName, reader: &mut Reader<'_>) -> Option<Result<Read, DecodeError>> {
     Some(match format.constant()? {
         "MQFMT_XMIT_Q_HEADER" => Mqxqh::decode(reader).map(|header| {

@@ -1,14 +1,14 @@
-//! Bytes as a classical dump: offset, sixteen bytes in hex, the same as text.
+//! Formats bytes as a hex dump: each line has an offset, 16 bytes in hexadecimal, and the same bytes as text.
 
 use std::io::{self, Write};
 
 use mq_wire::{Ccsid, decode_text};
 
-/// Bytes in a line.
+/// The number of bytes per line.
 const LINE: usize = 16;
 const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
 
-/// Writes all of it.
+/// Writes a hex dump of all of `data`.
 pub(crate) fn dump(data: &[u8], ccsid: Ccsid, out: &mut impl Write) -> io::Result<()> {
     let characters = printed(ccsid);
     let mut line = String::with_capacity(80);
@@ -31,7 +31,7 @@ pub(crate) fn dump(data: &[u8], ccsid: Ccsid, out: &mut impl Write) -> io::Resul
     Ok(())
 }
 
-/// What each byte is as a character of a set with one byte each, if it is one.
+/// Returns the character that each single byte decodes to in `ccsid`, if any.
 pub(super) fn characters(ccsid: Ccsid) -> [Option<char>; 256] {
     std::array::from_fn(|byte| {
         let byte = u8::try_from(byte).ok()?;
@@ -39,7 +39,8 @@ pub(super) fn characters(ccsid: Ccsid) -> [Option<char>; 256] {
     })
 }
 
-/// How each byte is printed: where the set has not one byte each, as ASCII has it.
+/// Returns the character to print for each byte. ASCII is used for UTF-16 and unknown character sets, and `.`
+/// for unprintable bytes.
 fn printed(ccsid: Ccsid) -> [char; 256] {
     let characters = characters(if ccsid.is_known() && !ccsid.is_utf_16() { ccsid } else { Ccsid::ASCII });
     characters.map(|character| character.filter(|c| !c.is_control() && *c != '\u{ad}').unwrap_or('.'))

@@ -1,4 +1,4 @@
-//! A message as one JSON object in a line. Its data is written piece by piece, because it may be long.
+//! Prints a message as a single-line JSON object. The data is written in chunks because it may be large.
 
 use std::borrow::Cow;
 use std::io::{self, Write};
@@ -12,10 +12,11 @@ use super::chain::{FolderShown, Header, PropertyShown};
 use super::dump::characters;
 use super::shown::{Shown, Value};
 
-/// Bytes that are encoded at once: whole groups of three.
+/// The number of bytes encoded at a time. It is a multiple of three, so that Base64 needs no padding between
+/// chunks.
 const PIECE: usize = 3 * 4096;
 
-/// Prints a message.
+/// Writes `message` as one line of JSON.
 pub(crate) fn print(message: &Message<'_>, out: &mut impl Write) -> io::Result<()> {
     let (length, data) = (message.data_length(), message.data());
     let Described { format, encoding, ccsid } = message.parts.described;
@@ -47,15 +48,15 @@ pub(crate) fn print(message: &Message<'_>, out: &mut impl Write) -> io::Result<(
     out.write_all(b"}\n")
 }
 
-/// Data that is text.
+/// Message data that can be represented as text.
 enum Text<'a> {
     Whole(Cow<'a, str>),
-    /// In a set with one byte a character: it becomes text piece by piece.
+    /// Data in a single-byte character set, with its decoding table. It is converted in chunks.
     Bytes(&'a [u8], Box<[Option<char>; 256]>),
 }
 
 impl<'a> Text<'a> {
-    /// The data as text, if it can be that: in its own character set, or in UTF-8.
+    /// Interprets `data` as text in its own character set, or else as UTF-8. Returns `None` if neither works.
     fn of(data: &'a [u8], encoding: Encoding, ccsid: Ccsid) -> Option<Self> {
         let decoded = if ccsid.is_utf_16() {
             utf_16(data, encoding).map(|text| Self::Whole(text.into()))
@@ -106,7 +107,7 @@ fn object(fields: &[Shown]) -> Json {
             Value::Texts(texts) => (texts.as_slice().into(), ""),
             Value::Structure(inner) => (self::object(inner), ""),
         };
-        // A group that comes several times is a list of them.
+        // A PCF group that occurs more than once becomes an array.
         match object.get_mut(&**name) {
             Some(Json::Array(before)) if matches!(value, Json::Object(_)) => before.push(value),
             Some(before) if before.is_object() => *before = Json::Array(vec![before.take(), value]),

@@ -1,4 +1,4 @@
-//! Commands, answers, events, statistics and accounting (PCF) by the names of their parameters.
+//! Decodes PCF messages (commands, responses, events, statistics and accounting) into named fields.
 
 use std::borrow::Cow;
 
@@ -8,7 +8,7 @@ use mqsc::{Attribute, ObjectKind, rows};
 
 use super::shown::{Shown, Value};
 
-/// A message as its header and its parameters.
+/// Decodes a PCF message into its header fields followed by its parameters.
 pub(super) fn message(coding: Coding, data: &[u8]) -> Result<Vec<Shown>, PcfError> {
     let Message { header, parameters } = Message::decode(coding, data)?;
     let Header { message_type, version, command, msg_seq_number, control, comp_code, reason } = header;
@@ -49,7 +49,8 @@ fn parameter(Parameter { id, value }: &Parameter) -> Shown {
     Shown { name: name(*id), value }
 }
 
-/// The name in the manuals; of an attribute the word that MQSC has for it.
+/// Returns a parameter's name in the IBM MQ documentation, or else the attribute's MQSC keyword, or else its
+/// number.
 fn name(id: ParameterId) -> Cow<'static, str> {
     match (id.name(), attribute(id)) {
         (Some(name), _) => name.into(),
@@ -65,7 +66,7 @@ fn attribute(id: ParameterId) -> Option<(ObjectKind, Attribute)> {
     })
 }
 
-/// What a number stands for, where it is one of a few.
+/// Returns the constant name for the value of an enumerated parameter, or an empty string.
 fn meaning(id: ParameterId, number: i32) -> String {
     match id {
         ParameterId::IA_APPL_TYPE | ParameterId::IACF_EVENT_APPL_TYPE => {

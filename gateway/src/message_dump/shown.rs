@@ -1,4 +1,5 @@
-//! A structure as its fields: names of the manuals, values with the names of their constants.
+//! The display form of an MQ structure's fields: their documented names, and their values with the matching
+//! constant names.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -8,27 +9,25 @@ use mq_wire::{
     ReportOptions,
 };
 
-/// A field with its name in the manuals.
+/// A field, named as in the IBM MQ documentation.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Shown {
     pub(super) name: Cow<'static, str>,
     pub(super) value: Value,
 }
 
-/// What a field says.
+/// The value of a field.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Value {
-    /// A number, and what it is called or means; blank if neither.
+    /// A number and its constant name or meaning, which is empty if there is none.
     Number(i64, String),
-    /// Text without the blanks behind it, and what it is called or means.
+    /// Text without trailing blanks, and its constant name or meaning.
     Text(String, String),
-    /// Bytes without a meaning to us.
+    /// Opaque bytes, such as a MsgId.
     Id(Vec<u8>),
-    /// Several numbers.
     Numbers(Vec<i64>),
-    /// Several texts.
     Texts(Vec<String>),
-    /// A structure within the structure.
+    /// A nested structure.
     Structure(Vec<Shown>),
 }
 
@@ -66,7 +65,7 @@ impl Shown {
         Self::called("MsgType", msg_type.0, msg_type.name().unwrap_or_default())
     }
 
-    /// Tenths of a second.
+    /// Creates the `Expiry` field from a value in tenths of a second.
     pub(super) fn expiry(expiry: i32) -> Self {
         let meaning = match expiry {
             -1 => "MQEI_UNLIMITED".to_owned(),
@@ -75,7 +74,7 @@ impl Shown {
         Self::called("Expiry", expiry, meaning)
     }
 
-    /// A feedback code or a reason: they never have the same number.
+    /// Creates a field for a feedback or reason code. The two share no numbers other than 0.
     pub(super) fn why(name: &'static str, code: i32) -> Self {
         let feedback = Feedback(code).name().filter(|_| name == "Feedback" || code != 0);
         Self::called(name, code, feedback.or(Reason(code).name()).unwrap_or_default())
@@ -97,7 +96,8 @@ impl Shown {
         Self::called("Encoding", encoding.0, joined("MQENC_", names))
     }
 
-    /// Of what follows; 0 is not the same everywhere.
+    /// Creates the `CodedCharSetId` field. `zero` is the constant name for 0, which differs between
+    /// structures.
     pub(super) fn ccsid(ccsid: Ccsid, zero: &'static str) -> Self {
         let called = match ccsid.0 {
             0 => zero,
@@ -160,7 +160,7 @@ impl Shown {
     }
 }
 
-/// Eight digits.
+/// Returns the field's text if it consists of eight digits.
 fn digits(field: &Chars<8>) -> Option<String> {
     field.as_bytes().iter().all(u8::is_ascii_digit).then(|| field.text())
 }
@@ -169,7 +169,8 @@ fn joined(prefix: &str, names: Vec<&'static str>) -> String {
     names.into_iter().map(|name| format!("{prefix}{name}")).collect::<Vec<_>>().join(" + ")
 }
 
-/// The options that are set, `NONE` for none.
+/// Joins the names of the options that are set and any unknown bits. Returns the `NONE` constant if none is
+/// set.
 fn or_none(prefix: &str, names: Vec<&'static str>, unknown: u32) -> String {
     if names.is_empty() && unknown == 0 {
         return format!("{prefix}NONE");
@@ -177,7 +178,7 @@ fn or_none(prefix: &str, names: Vec<&'static str>, unknown: u32) -> String {
     let mut text = joined(prefix, names);
     if unknown != 0 {
         let plus = if text.is_empty() { "" } else { " + " };
-        // A string takes all that is written to it.
+        // Writing to a `String` cannot fail.
         let _ = write!(text, "{plus}{unknown:#x}");
     }
     text

@@ -1,4 +1,4 @@
-//! Which fields the structures have, in the order of the manuals.
+//! Lists the fields of each MQ structure for display, in the order of the IBM MQ documentation.
 
 use mq_wire::{
     Chars, DecodeError, DecodeErrorKind, Described, Mqdlh, Mqmd, Mqmde, Mqrfh2, Mqtm, Mqxqh, Reader,
@@ -89,7 +89,7 @@ pub(super) fn mde(header: &Mqmde) -> Vec<Shown> {
     ]
 }
 
-/// All but the folders.
+/// Returns the fixed fields of an MQRFH2, without its folders.
 pub(super) fn rfh2(header: &Mqrfh2, length: usize) -> Vec<Shown> {
     vec![
         id(Mqrfh2::ID),
@@ -119,11 +119,11 @@ pub(super) fn tm(message: &Mqtm) -> Vec<Shown> {
 
 /// The structure identifier of MQTMC and MQTMC2.
 pub(super) const TMC_ID: [u8; 4] = *b"TMC ";
-/// And of MQRFH.
+/// The structure identifier of MQRFH.
 const RFH_ID: [u8; 4] = *b"RFH ";
 
-/// The trigger message in character form, of either version. Nobody else reads one: it is what a
-/// trigger monitor writes.
+/// Decodes a character-format trigger message (MQTMC or MQTMC2), as written by a trigger monitor. `mq_wire`
+/// only encodes this form.
 pub(super) fn tmc2(reader: &mut Reader<'_>) -> Result<Vec<Shown>, DecodeError> {
     const TITLE: &str = "MQTMC2";
     fn text<const N: usize>(reader: &mut Reader<'_>, name: &'static str) -> Result<Shown, DecodeError> {
@@ -157,7 +157,7 @@ pub(super) fn tmc2(reader: &mut Reader<'_>) -> Result<Vec<Shown>, DecodeError> {
     Ok(fields)
 }
 
-/// MQRFH: the fields, and what follows.
+/// Decodes an MQRFH. Returns its fields and the description of the data that follows.
 pub(super) fn rfh(reader: &mut Reader<'_>) -> Result<(Vec<Shown>, Described), DecodeError> {
     const TITLE: &str = "MQRFH";
     const LEAST: usize = 32;

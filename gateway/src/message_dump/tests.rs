@@ -1,4 +1,4 @@
-//! Messages as they are printed.
+//! Tests of the text and JSON output for messages.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::BytesMut;
@@ -10,7 +10,7 @@ use mq_wire::{
 use super::*;
 use mq_wire::MsgId;
 
-/// A descriptor as a queue manager gives it.
+/// Returns a fully populated descriptor, like one from a queue manager.
 fn md(format: FormatName) -> Mqmd {
     Mqmd {
         version: 2,
@@ -55,7 +55,7 @@ fn text(md: &Mqmd, data: &[u8], max_bytes: Option<usize>) -> String {
     String::from_utf8(out).unwrap()
 }
 
-/// What is said behind the descriptor.
+/// Returns the text output that follows the message descriptor.
 fn behind(md: &Mqmd, data: &[u8]) -> String {
     let text = text(md, data, None);
     let end = text.find("    OriginalLength").unwrap();

@@ -1,4 +1,4 @@
-//! A message for people: fields one below the other, then the data as a dump.
+//! Prints a message as text: one field per line, followed by a hex dump of the data.
 
 use std::io::{self, Write};
 
@@ -7,10 +7,10 @@ use super::chain::{FolderShown, Header, PropertyShown};
 use super::dump;
 use super::shown::{Shown, Value};
 
-/// Where values begin.
+/// The width of the field name column.
 const NAMES_WIDTH: usize = 17;
 
-/// Prints a message.
+/// Writes `message` as text.
 pub(crate) fn print(message: &Message<'_>, out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "Message {}", message.number)?;
     writeln!(out, "  Message descriptor")?;
@@ -92,7 +92,8 @@ fn in_parentheses(text: &str) -> String {
     if text.is_empty() { String::new() } else { format!(" ({})", visible(text)) }
 }
 
-/// What begins as queue managers begin theirs: an id of their own making, whose name can be read.
+/// Returns the queue manager name embedded in an id that a queue manager generated (one that starts with
+/// `AMQ `), or an empty string.
 fn readable(id: &[u8]) -> String {
     let name = id.strip_prefix(b"AMQ ").and_then(|rest| rest.get(..12)).unwrap_or_default();
     let is_name = name.iter().all(|byte| mq_wire::is_name_byte(*byte) || *byte == b' ');
@@ -103,12 +104,12 @@ fn quoted(text: &str) -> String {
     format!("'{}'", visible(text))
 }
 
-/// The text as one line that does nothing to a terminal.
+/// Replaces characters that could break the line or affect a terminal with `.`.
 fn visible(text: &str) -> String {
     text.chars().map(|c| if is_harmless(c) { c } else { '.' }).collect()
 }
 
-/// Neither a control character nor one that changes how others are laid out.
+/// Returns `true` if `c` is neither a control character nor one that changes the layout of other characters.
 fn is_harmless(c: char) -> bool {
     let changes_layout = matches!(c, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}');
     !c.is_control() && !changes_layout

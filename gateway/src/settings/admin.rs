@@ -13,7 +13,7 @@ section! {
         listen: SocketAddr = loopback(9414);
         /// Whether the listener uses TLS.
         tls: bool = false;
-        /// Certificate of this listener. If empty, that of `[tls]` is used.
+        /// Certificate of this listener. If empty, the certificate in `[tls]` is used.
         cert_file: Option<PathBuf> = None;
         /// Private key of this listener's own certificate.
         key_file: Option<PathBuf> = None;

@@ -1,4 +1,4 @@
-//! How two configurations differ, and which part of that a running service can follow.
+//! Compares two configurations, and determines which changes a running service can apply without a restart.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -13,13 +13,13 @@ use super::{
     Route, Section, Segments, Separator, TopicStyle, WhenFull,
 };
 
-/// Bytes of a value that are shown: `listed` can have thousands of names.
+/// The maximum number of bytes shown of a value, because `listed` can hold thousands of names.
 const SHOWN_BYTES_MAX: usize = 100;
 
 impl Config {
-    /// This one with all of `wanted` that needs no restart.
+    /// Returns this configuration with those settings from `wanted` that can be applied without a restart.
     pub(crate) fn reloaded(&self, wanted: &Self) -> Self {
-        // The socket, and what WELCOME has promised to those who are connected.
+        // Keep the listener settings, and the limits that WELCOME has already announced to connected devices.
         let fixed = self.devices.clone();
         let Self { devices, classes, park, exits, .. } = wanted.clone();
         let devices = Devices {
@@ -39,9 +39,9 @@ impl Config {
         Self { devices, classes, park, exits, ..self.clone() }
     }
 
-    /// A line for each thing that is otherwise in `new`.
+    /// Returns a line describing each setting that differs in `new`.
     pub(crate) fn changes(&self, new: &Self) -> Vec<String> {
-        // Each by its name, so that a new section cannot be forgotten.
+        // Destructure exhaustively, so that a new section cannot be forgotten.
         let Self {
             queue_manager,
             gateway,
@@ -80,7 +80,7 @@ impl Config {
         ]
         .concat();
         if *exits != new.exits {
-            // Without their data, which may be secret.
+            // List only the exits' names, because their data may be secret.
             let names: Vec<String> = new.exits.iter().map(|exit| exit.display_name().to_string()).collect();
             lines.push(format!("[[exit]]: the chain changed to {}", names.shown()));
         }
@@ -102,7 +102,7 @@ fn of_list<S: Section>(old: &[S], new: &[S]) -> Vec<String> {
     let [before, after] = [old, new].map(|tables| Vec::from_iter(tables.iter().map(name)).join(", "));
     let title = format!("[[{}]]", S::NAME);
     let mut lines = Vec::from_iter(line(&title, format!("[{before}]"), format!("[{after}]")));
-    // Each is compared once: sources need not have names.
+    // Match each old table at most once, because unnamed sources all have the same name.
     let mut left: Vec<&S> = old.iter().collect();
     for table in new {
         let known = left.iter().position(|known| name(known) == name(table)).map(|at| left.remove(at));
@@ -112,12 +112,12 @@ fn of_list<S: Section>(old: &[S], new: &[S]) -> Vec<String> {
 }
 
 fn of_keys<S: Section>(title: &str, old: &S, new: &S) -> Vec<String> {
-    // A table of a list has its name in the title.
+    // Skip the name of a table in an array, because it is already in the title.
     S::KEYS
         .iter()
         .filter(|key| !(title.starts_with("[[") && **key == "name"))
         .filter_map(|key| match line(&format!("{title} {key}"), old.shown(key), new.shown(key)) {
-            // The data of a rule may be secret, like that of an exit.
+            // Do not show a rule's data, because it may be secret, like an exit's.
             Some(_) if key.ends_with("_data") => Some(format!("{title} {key}: changed")),
             line => line,
         })
@@ -132,7 +132,7 @@ fn line(what: &str, old: String, new: String) -> Option<String> {
     (old != new).then(|| format!("{what}: {} -> {}", cut(old), cut(new)))
 }
 
-/// A value as people read it. Values that differ look different.
+/// Formats a setting's value for display. Different values must produce different text.
 pub(super) trait Shown {
     fn shown(&self) -> String;
 }

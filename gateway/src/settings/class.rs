@@ -1,4 +1,4 @@
-//! `[[class]]`: devices named by a pattern, for which some keys of `[devices]` have other values.
+//! The `[[class]]` tables, which override some `[devices]` keys for the devices that match a name pattern.
 
 use std::path::Path;
 use std::str::FromStr;
@@ -71,7 +71,8 @@ impl Section for DeviceClass {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Destinations {
     pub(crate) queue: String,
-    /// Queue managers or devices; none is a queue manager that the gateway is connected to.
+    /// The pattern for queue managers or devices. `None` matches a queue manager that the gateway is
+    /// connected to.
     pub(crate) q_mgr: Option<String>,
 }
 
@@ -120,7 +121,7 @@ impl Setting for mq_wire::UserId {
 }
 
 impl Config {
-    /// Returns whether a device without a token is refused.
+    /// Returns `true` if a device without a token is refused.
     pub fn requires_tokens(&self) -> bool {
         self.devices.require_token || self.has_enrolment_key()
     }
@@ -130,7 +131,7 @@ impl Config {
         all.any(|devices| devices.enrolment_key_file.is_some())
     }
 
-    /// Reads the `[[class]]` tables, when `[devices]` has been read.
+    /// Reads the `[[class]]` tables. `[devices]` must already have been read.
     pub(super) fn read_classes(&mut self, value: &Spanned<DeValue<'_>>, source: &mut Source<'_>) {
         const FORM: &str = "`class` must be an array of tables; start each class with [[class]]";
         let DeValue::Array(tables) = value.get_ref() else { return source.problem(value.span(), FORM) };

@@ -9,10 +9,11 @@ use toml::de::DeValue;
 use super::section::section;
 use super::{Config, Problem, Replication, Setting};
 
-/// PostgreSQL cuts longer identifiers.
+/// The maximum length of a schema name. PostgreSQL truncates longer identifiers.
 const SCHEMA_BYTES_MAX: usize = 63;
 const NODE_BYTES_MAX: usize = 64;
-/// Space is freed a segment at a time, so a lower limit could pause intake for good.
+/// The minimum `bytes_max`, in segments. Space is freed a segment at a time, so a lower limit could pause
+/// intake permanently.
 const SEGMENTS_MIN: u64 = 4;
 
 section! {
@@ -26,15 +27,15 @@ section! {
         ca_file: Option<PathBuf> = None;
         /// A client certificate for the database.
         cert_file: Option<PathBuf> = None;
-        /// Its private key. If empty, it is read from cert_file.
+        /// The client certificate's private key. If empty, it is read from cert_file.
         key_file: Option<PathBuf> = None;
-        /// The gateway's schema. If empty, it is `mqe_` and the gateway's name.
+        /// The gateway's schema. If empty, it is `mqe_` followed by the gateway's name.
         schema: String = String::new();
         /// This node's name. If empty, it is the host name.
         node: String = String::new();
         /// Milliseconds without a write from the active node after which a standby takes over.
         lease_ms: u32 = 10_000, in 1_000..=600_000;
-        /// What keeps a second copy of the database.
+        /// How the database is replicated.
         replication: Replication = Replication::Synchronous;
         /// Size of the mirrored files above which new messages are refused, in bytes; 0 is no limit.
         bytes_max: u64 = 0, in 0..=1 << 50;
@@ -49,7 +50,7 @@ impl Setting for Option<Servers> {
 }
 
 impl Ha {
-    /// Whether the store is mirrored.
+    /// Returns `true` if the store is mirrored.
     pub fn is_on(&self) -> bool {
         self.postgres.is_some()
     }

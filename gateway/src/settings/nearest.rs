@@ -1,10 +1,10 @@
-//! The known name that somebody who wrote an unknown one most likely meant.
+//! Suggests the closest known name for a misspelled one.
 
 use strsim::osa_distance as distance;
 
 /// Returns the closest known name, if at most a third of its letters differ.
 pub fn nearest<'a>(unknown: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    // No name is nearly as long, and the distance costs by the letter.
+    // Truncate the input to bound the cost of the edit distance. No known name is nearly this long.
     let unknown = unknown[..unknown.floor_char_boundary(128)].to_lowercase().replace('-', "_");
     known
         .into_iter()

@@ -1,4 +1,4 @@
-//! `[[peer]]`: the gateways to and from which devices are moved.
+//! The `[[peer]]` tables, which list the gateways that devices can be moved to and from.
 
 use std::path::PathBuf;
 
@@ -14,10 +14,11 @@ section! {
     pub struct PeerSection, "peer" {
         /// The peer's name, as set in its `[gateway]` section.
         name: QMgrName = QMgrName::BLANK;
-        /// The host:port of the peer's device listener, or those of its active and standby nodes, separated by commas.
+        /// The host:port of the peer's device listener, or those of its active and standby nodes, separated
+        /// by commas.
         address: String = String::new();
-        /// The host:port that devices are redirected to, or a list of them for devices that support it. If empty,
-        /// `address` is used, which then must not be a list.
+        /// The host:port that devices are redirected to, or a list of them for devices that support it. If
+        /// empty, `address` is used, which then must not be a list.
         address_for_devices: String = String::new();
         /// File containing the secret shared by both gateways, read on every connection.
         secret_file: PathBuf = PathBuf::new();

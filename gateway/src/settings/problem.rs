@@ -1,10 +1,10 @@
-//! What is wrong with a file, and where. What to say is for those who find it.
+//! Collects configuration errors with their file locations. The callers supply the messages.
 
 use std::fmt;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-/// Problems of a file that are located and shown.
+/// The maximum number of problems reported per file. The rest are only counted.
 const PROBLEMS_MAX: usize = 40;
 
 /// An error in a configuration file, flag or environment variable.
@@ -19,11 +19,11 @@ pub struct Problem {
 /// A location in a file. Lines and columns start at 1, and columns count characters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Location {
-    /// The file.
+    /// The path of the file.
     pub file: PathBuf,
-    /// The line.
+    /// The line number.
     pub line: usize,
-    /// The column.
+    /// The column number.
     pub column: usize,
 }
 
@@ -72,7 +72,8 @@ impl<'a> Source<'a> {
         self.file.parent().unwrap_or(Path::new(""))
     }
 
-    /// Records a syntax error. Nothing else is reported for its line, because that would quote it, and it may be a secret.
+    /// Records a syntax error. Further problems on the same line are suppressed, because their messages would
+    /// quote the line, which may contain a secret.
     pub(super) fn syntax_error(&mut self, span: Range<usize>, message: &str) {
         if self.problems.len() >= PROBLEMS_MAX || self.is_on_broken_line(&span) {
             return self.problem(span, message);
@@ -95,7 +96,7 @@ impl<'a> Source<'a> {
         self.broken_lines.iter().any(|line| line.contains(&span.start))
     }
 
-    /// Returns the problems in the order of the file.
+    /// Returns the problems, sorted by their position in the file.
     pub(super) fn finish(mut self) -> Vec<Problem> {
         self.problems.sort_by_key(|problem| problem.place.as_ref().map(|place| (place.line, place.column)));
         if self.omitted > 0 {

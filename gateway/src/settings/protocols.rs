@@ -19,7 +19,7 @@ section! {
         listen: Option<SocketAddr> = None;
         /// Whether the listener uses TLS.
         tls: bool = false;
-        /// Certificate of this listener. If empty, that of `[tls]` is used.
+        /// Certificate of this listener. If empty, the certificate in `[tls]` is used.
         cert_file: Option<PathBuf> = None;
         /// Private key of this listener's own certificate.
         key_file: Option<PathBuf> = None;
@@ -37,7 +37,7 @@ section! {
         listen: Option<SocketAddr> = None;
         /// Whether the listener uses TLS.
         tls: bool = false;
-        /// Certificate of this listener. If empty, that of `[tls]` is used.
+        /// Certificate of this listener. If empty, the certificate in `[tls]` is used.
         cert_file: Option<PathBuf> = None;
         /// Private key of this listener's own certificate.
         key_file: Option<PathBuf> = None;
@@ -59,13 +59,13 @@ impl Config {
         all.into_iter().filter_map(|(section, address, tls)| Some((section, address?, tls)))
     }
 
-    /// Returns whether a section is that of a listener for devices.
+    /// Returns `true` if `section` configures a device listener.
     pub(crate) fn is_for_devices(section: &str) -> bool {
         [Devices::NAME, Mqtt::NAME, Http::NAME].contains(&section)
     }
 }
 
-/// A queue as a device names it: `QUEUE` or `QUEUE@QMGR`.
+/// A queue address as written by a device: `QUEUE` or `QUEUE@QMGR`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueueAddress {
     pub(crate) queue: QName,
@@ -91,7 +91,7 @@ impl fmt::Display for QueueAddress {
     }
 }
 
-/// Sends the publications that match an MQTT topic filter to a queue: `FILTER -> QUEUE`.
+/// A rule that sends publications matching an MQTT topic filter to a queue: `FILTER -> QUEUE`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Route {
     filter: String,
@@ -99,7 +99,7 @@ pub struct Route {
 }
 
 impl Route {
-    /// Returns whether a device's topic matches. In the filter, `{id}` stands for the device's id.
+    /// Returns `true` if a device's topic matches the filter, in which `{id}` is replaced by the device's id.
     pub(crate) fn matches(&self, topic: &str, id: &str) -> bool {
         // Wildcards do not match the first level of a system topic.
         if topic.starts_with('$') && self.filter.starts_with(['+', '#']) {
@@ -118,7 +118,7 @@ impl Route {
     }
 }
 
-/// Returns whether the wildcards of an MQTT topic filter are where they may be.
+/// Returns `true` if `filter` is a non-empty MQTT topic filter whose wildcards are in valid positions.
 pub(crate) fn is_topic_filter(filter: &str) -> bool {
     let levels = if filter == "#" { "" } else { filter.strip_suffix("/#").unwrap_or(filter) };
     !filter.is_empty() && levels.split('/').all(|level| level == "+" || !level.contains(['+', '#']))

@@ -1,4 +1,5 @@
-//! A file with a password or a shared secret. It is read for each new connection, so a secret can change without a restart.
+//! Reads a password or shared secret from a file. The file is read for each new connection, so the secret can
+//! change without a restart.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -7,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use anyhow::Context;
 use user_input::{Kind, ReadError};
 
-/// Takes the secret from the content of its file, or says what is wrong without showing it.
+/// A function that extracts the secret from the file's contents. Its errors must not reveal the secret.
 type Parse = fn(&[u8]) -> anyhow::Result<&[u8]>;
 
 #[derive(Clone)]
@@ -18,7 +19,7 @@ pub(crate) struct SecretFile {
 }
 
 impl SecretFile {
-    /// Reads the file for the first time.
+    /// Reads the file for the first time, and fails if it is missing or invalid.
     pub(crate) fn open(path: &Path, parse: Parse) -> anyhow::Result<Self> {
         Ok(Self { path: path.to_owned(), parse, last: Arc::new(Mutex::new(read(path, parse)?)) })
     }
@@ -28,14 +29,15 @@ impl SecretFile {
         Self::open(path, first_line)
     }
 
-    /// Returns the secret that the file has now. While the file is missing or invalid, as in the middle of its
-    /// replacement, that is the last valid one.
+    /// Rereads the file and returns the secret. If the file is missing or invalid, such as while it is being
+    /// replaced, returns the last valid secret.
     pub(crate) fn current(&self) -> Vec<u8> {
         let read = read(&self.path, self.parse);
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         match read {
             Ok(secret) => *last = secret,
-            // Not a warning: a stranger can cause this line by calling as a peer. `reload` and `check` report the file.
+            // Log at debug level, because anyone can trigger this line by connecting as a peer. `reload` and
+            // `check` report the problem.
             Err(error) => tracing::debug!("keeping the previous secret: {error:#}"),
         }
         last.clone()
@@ -67,7 +69,7 @@ fn read(path: &Path, parse: Parse) -> anyhow::Result<Vec<u8>> {
         {
             return Err(error).with_context(|| format!("cannot read {}", path.display()));
         }
-        // A shared secret may be random bytes.
+        // Keep undecodable contents unchanged, because a shared secret may be random bytes.
         Err(_) => bytes,
     };
     Ok(parse(&bytes).with_context(|| path.display().to_string())?.to_vec())

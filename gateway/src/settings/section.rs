@@ -1,4 +1,5 @@
-//! One declaration of a section of the configuration: keys, types, ranges, defaults, sentences.
+//! The `section!` macro, which declares a configuration section's keys, types, ranges, defaults and docs in
+//! one place, and the code that reads a section.
 
 use std::path::Path;
 
@@ -24,12 +25,12 @@ pub trait Section: Default {
     fn shown(&self, key: &str) -> String;
 }
 
-/// Reads a section; what is wrong goes to the source, and its key keeps the default.
+/// Reads a section. Each invalid key is reported to `source` and keeps its default.
 pub(super) fn read_section<S: Section>(table: &DeTable<'_>, source: &mut Source<'_>) -> S {
     read_over(S::default(), table, source)
 }
 
-/// The same, with other defaults.
+/// Like [`read_section`], but takes the defaults from `section`.
 pub(super) fn read_over<S: Section>(mut section: S, table: &DeTable<'_>, source: &mut Source<'_>) -> S {
     for (key, value) in table {
         let name: &str = key.get_ref();
@@ -52,7 +53,8 @@ pub(super) fn read_over<S: Section>(mut section: S, table: &DeTable<'_>, source:
     section
 }
 
-/// Returns how to write a value of the wrong type, if its meaning is clear. `error` says which type is expected.
+/// Suggests how to write a value that has the wrong type, if its intent is clear. The expected type is taken
+/// from the text of `error`.
 fn spelling(key: &str, value: &DeValue<'_>, error: &str) -> Option<String> {
     let text = match value {
         DeValue::String(text) => text.to_string(),

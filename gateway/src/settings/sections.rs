@@ -1,4 +1,5 @@
-//! The sections and keys of the configuration file. `mqe-gateway.toml` says the same to people; a test compares.
+//! The main sections and keys of the configuration file. `mqe-gateway.toml` documents them for users, and a
+//! test checks that the two agree.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -14,7 +15,7 @@ use super::values::{
     Segments, Separator, TopicStyle, WhenFull,
 };
 
-/// The lowest limit in bytes under which a message fits: its descriptor counts too, with 280 bytes or more.
+/// The smallest byte limit that can hold a message, whose descriptor alone counts for at least 280 bytes.
 pub(super) const MESSAGE_BYTES_MIN: u64 = 300;
 
 pub(super) const fn loopback(port: u16) -> SocketAddr {
@@ -38,7 +39,7 @@ section! {
         require_tls: bool = false;
         /// The name that outgoing channels send as SNI: "channel" or "host".
         sni: Sni = Sni::Channel;
-        /// Certificate of this listener. If empty, that of `[tls]` is used.
+        /// Certificate of this listener. If empty, the certificate in `[tls]` is used.
         cert_file: Option<PathBuf> = None;
         /// Private key of this listener's own certificate.
         key_file: Option<PathBuf> = None;
@@ -76,7 +77,8 @@ section! {
         further_transmission_queues: Vec<QueuePattern> = Vec::new();
         /// Separator between the queue and device names in a destination: one of % / . _
         separator: Separator = Separator::PERCENT;
-        /// Whether a device's reply-to queue is written `QUEUE%//DEVICE` where JMS would misread `QUEUE%DEVICE`.
+        /// Whether a device's reply-to queue is written `QUEUE%//DEVICE` where JMS would misread
+        /// `QUEUE%DEVICE`.
         jms_safe_reply_to: bool = true;
         /// Maximum number of messages moved in one transaction.
         batch_messages_max: u32 = 400, in 1..=10_000;
@@ -121,7 +123,7 @@ section! {
         listen: SocketAddr = loopback(7414);
         /// Whether the listener uses TLS.
         tls: bool = false;
-        /// Certificate of this listener. If empty, that of `[tls]` is used.
+        /// Certificate of this listener. If empty, the certificate in `[tls]` is used.
         cert_file: Option<PathBuf> = None;
         /// Private key of this listener's own certificate.
         key_file: Option<PathBuf> = None;
@@ -129,7 +131,7 @@ section! {
         client_ca_file: Option<PathBuf> = None;
         /// Whether to refuse devices that present no certificate.
         require_certificate: bool = false;
-        /// Where a device's name is in its certificate: "cn" or "san".
+        /// The certificate field that holds a device's name: "cn" or "san".
         certificate_name: CertificateName = CertificateName::CommonName;
         /// How devices are created.
         onboarding: Onboarding = Onboarding::Auto;
@@ -146,22 +148,23 @@ section! {
         require_token: bool = false;
         /// File containing the key with which a device can enrol itself and set its token.
         enrolment_key_file: Option<PathBuf> = None;
-        /// Failed logins per minute from one address, after which its invalid logins are told to retry later and are no longer
-        /// logged. Valid credentials are always accepted.
+        /// Failed logins per minute from one address, after which its invalid logins get a retry-later
+        /// response and are not logged. Valid credentials are always accepted.
         failed_logins_per_minute_max: u32 = 10, in 1..=10_000;
-        /// User that devices put as in the embedded queue manager.
+        /// User under which devices put messages in the embedded queue manager.
         user: UserId = UserId::cut(qmgr::DEVICES);
         /// Destinations that devices can put to; * matches any characters.
         may_put: Vec<Destinations> = vec![Destinations::any()];
         /// Reply-to queues that devices can specify besides their own, in the same form as may_put.
         may_reply_to: Vec<Destinations> = vec![Destinations::any()];
-        /// Whether each message from a device gets the property _device_id with the device's authenticated id.
+        /// Whether each message from a device gets the property _device_id with the device's authenticated
+        /// id.
         sender_property: bool = false;
         /// Maximum number of messages per device, including those in doubt.
         messages_max: u64 = 100_000, in 1..=999_999_999;
         /// Maximum total size of one device's messages, in bytes.
         bytes_max: u64 = 1 << 30, in MESSAGE_BYTES_MIN..=1 << 50;
-        /// What to do when a device reaches messages_max or bytes_max.
+        /// The action taken when a device reaches messages_max or bytes_max.
         when_full: WhenFull = WhenFull::ExpiredFirst;
         /// Maximum time a message can wait before it expires, in seconds; 0 means no limit.
         age_seconds_max: u32 = 0;
@@ -183,17 +186,18 @@ section! {
         deliveries_max: u32 = 10, in 0..=100;
         /// Delivery order: "priority" or "fifo".
         order: DeliveryOrder = DeliveryOrder::Priority;
-        /// The topics of MQTT devices: "devices" or "telemetry".
+        /// The topic layout for MQTT devices: "devices" or "telemetry".
         topics: TopicStyle = TopicStyle::Devices;
         /// The QoS at which "telemetry" devices are sent their messages.
         qos: u32 = 1, in 0..=2;
         /// The lowest QoS at which an MQTT device can subscribe.
         qos_min: u32 = 1, in 0..=2;
-        /// Queues for MQTT publications on other topics.
+        /// Routes to queues for MQTT publications on topics outside the `topics` layout.
         routes: Vec<Route> = Vec::new();
         /// Whether a publication's topic, QoS and retain flag become message properties.
         topic_properties: bool = false;
-        /// Whether an MQTT 3.1.1 client is disconnected for a publication that has no route or is not permitted.
+        /// Whether an MQTT 3.1.1 client is disconnected for a publication that has no route or is not
+        /// permitted.
         disconnect_on_refusal: bool = false;
         /// Idle time after which a device sends a PING, in seconds.
         heartbeat_seconds: u32 = 60, in 1..=3600;

@@ -1,4 +1,5 @@
-//! What the value of a key can be, and how it is read: each type says itself what it expects.
+//! The `Setting` trait, through which each value type parses itself from TOML and describes the input it
+//! expects.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -17,7 +18,7 @@ pub trait Setting: Sized {
     fn rebase(&mut self, _folder: &Path) {}
 }
 
-/// A sentence that says what was expected and what stands there.
+/// Formats a type mismatch error that states the expected and the actual value.
 fn mismatch(expected: &str, value: &DeValue<'_>) -> String {
     let found = match value {
         DeValue::String(text) => format!("the string {text:?}"),
@@ -31,7 +32,7 @@ fn mismatch(expected: &str, value: &DeValue<'_>) -> String {
     format!("expected {expected}, found {found}")
 }
 
-/// Reads a string and what it stands for.
+/// Reads a TOML string and parses it as `T`.
 pub(super) fn read_text<T: FromStr>(expected: &str, value: &DeValue<'_>) -> Result<T, String>
 where
     T::Err: ToString,
@@ -40,7 +41,7 @@ where
     text.parse().map_err(|error: T::Err| error.to_string())
 }
 
-/// Reads an optional value, which the empty string leaves unset.
+/// Reads an optional value. The empty string means `None`.
 fn unless_empty<T>(
     value: &DeValue<'_>,
     read: impl FnOnce() -> Result<T, String>,

@@ -34,14 +34,15 @@ section! {
         peer_name: String = String::new();
         /// Name to send as SNI: "channel", as IBM's clients do, or "host".
         sni: Sni = Sni::Channel;
-        /// CAs that sign the queue manager's certificate. If empty, those of `[tls]` are used, or else the
+        /// CAs that sign the queue manager's certificate. If empty, the CAs in `[tls]` are used, or else the
         /// system's.
         ca_file: Option<PathBuf> = None;
-        /// Client certificate. If empty, that of `[tls]` is used, if it has one for clients.
+        /// Client certificate. If empty, the certificate in `[tls]` is used if it is valid for client
+        /// authentication.
         cert_file: Option<PathBuf> = None;
         /// Private key of this source's own certificate. If empty, it is read from cert_file.
         key_file: Option<PathBuf> = None;
-        /// File whose first line is the password of the PKCS#12 files. If empty, that of `[tls]` is used.
+        /// File whose first line is the password of the PKCS#12 files. If empty, the file in `[tls]` is used.
         key_password_file: Option<PathBuf> = None;
         /// Remote transmission queue to drain. If empty, the gateway name is used.
         transmission_queue: Option<QName> = None;
@@ -56,7 +57,8 @@ section! {
         batch_bytes_max: u64 = 4 << 20, in 4096..=1 << 30;
         /// Wait interval of each MQGET, in seconds.
         wait_seconds: u32 = 15, in 1..=300;
-        /// Whether to send a batch's MQGETs together instead of one per round trip. IBM does not document this.
+        /// Whether to send a batch's MQGETs together instead of one per round trip. IBM does not document
+        /// this.
         pipelined_gets: bool = false;
         /// Whether the outbox puts a batch asynchronously and checks it with MQSTAT before committing.
         asynchronous_puts: bool = true;

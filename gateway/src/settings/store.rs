@@ -11,8 +11,8 @@ section! {
         directory: PathBuf = PathBuf::from("mqe-data");
         /// Size of a journal segment, in bytes.
         segment_bytes: u64 = 64 << 20, in 1 << 20..=1 << 30;
-        /// Memory budget for the entries of offline devices that have not been offloaded yet, and for rebuilding
-        /// the index, in bytes.
+        /// Memory budget for the entries of offline devices that have not been offloaded yet, and for
+        /// rebuilding the index, in bytes.
         index_bytes_max: u64 = 64 << 20, in 0..=1 << 40;
         /// Hours that events stay in the message history.
         history_hours_max: u32 = 168, in 1..=87_600;

@@ -1,10 +1,10 @@
-//! The annotated file against the code, and what is said about mistakes.
+//! Tests that the annotated template matches the code, and tests of parsing and its error messages.
 
 use std::collections::BTreeSet;
 
 use super::*;
 
-/// The keys of an `[[exit]]`, which its own crate declares.
+/// The keys of an `[[exit]]` table, which are declared in the `mqe_exits` crate.
 const EXIT_KEYS: &[&str] =
     &["kind", "name", "data", "time_limit_ms", "start_limit_ms", "message_bytes_max", "on_failure"];
 
@@ -16,7 +16,7 @@ fn the_annotated_file_is_the_default() {
     assert_eq!(config.contradictions(), []);
 }
 
-/// The annotated file with what it shows of a source taken out of its comment.
+/// Returns the annotated template with its commented-out example tables enabled.
 fn with_a_source() -> String {
     let line = |line: &str| {
         let shown = line.strip_prefix('#').filter(|rest| !rest.is_empty() && !rest.starts_with(' '));
@@ -91,7 +91,7 @@ fn every_key_has_a_sentence() {
     }
 }
 
-/// All problems of a text, one a line.
+/// Asserts that parsing `text` reports exactly the `expected` problems, one per line.
 #[track_caller]
 fn check(text: &str, expected: &str) {
     let (_, problems) = Config::parse(Path::new("f.toml"), text);

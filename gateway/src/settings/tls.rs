@@ -22,10 +22,10 @@ section! {
         ca_file: Option<PathBuf> = None;
         /// Certificate revocation lists.
         crl_file: Option<PathBuf> = None;
-        /// Certificate for the connections that the gateway opens. If empty, cert_file is used, unless it is not for
-        /// clients.
+        /// Certificate for outgoing connections. If empty, cert_file is used if it is valid for client
+        /// authentication.
         outgoing_cert_file: Option<PathBuf> = None;
-        /// That certificate's private key. If empty, it is read from outgoing_cert_file.
+        /// The outgoing certificate's private key. If empty, it is read from outgoing_cert_file.
         outgoing_key_file: Option<PathBuf> = None;
     }
 }
@@ -53,7 +53,7 @@ impl Tls {
     }
 }
 
-/// The TLS keys of a listener's section.
+/// The TLS settings in a listener's section.
 struct Overrides<'a> {
     tls: bool,
     cert: &'a Option<PathBuf>,
@@ -62,14 +62,15 @@ struct Overrides<'a> {
 }
 
 impl Config {
-    /// Returns the files of the listener in this section, if it uses TLS.
+    /// Returns the TLS files for the listener configured in `section`, or `None` if it does not use TLS.
     pub(crate) fn listener_files(&self, section: &str) -> Option<Files> {
         let (_, own) = self.overrides().into_iter().find(|(name, own)| *name == section && own.tls)?;
         let mut files = self.tls.shared();
         if own.cert.is_some() {
             (files.cert, files.key) = (own.cert.clone(), own.key.clone());
         }
-        // The CA of a fleet must not admit administrators.
+        // The admin listener does not inherit the client CA, because the CA that signs device certificates
+        // must not admit administrators.
         let inherited = self.tls.client_ca_file.clone().filter(|_| section != Admin::NAME);
         files.ca = own.client_ca.clone().or(inherited);
         Some(files)

@@ -1,4 +1,4 @@
-//! Values of the configuration that are more than a number or a name.
+//! Configuration value types that need their own parsing, such as keywords, patterns and addresses.
 
 use std::fmt;
 use std::str::FromStr;
@@ -118,7 +118,7 @@ words! {
 }
 
 words! {
-    /// Where a device's name is in its certificate.
+    /// The certificate field that holds a device's name.
     pub enum CertificateName, "\"cn\" or \"san\"" {
         /// The subject's common name.
         CommonName = "cn";
@@ -154,7 +154,7 @@ words! {
 }
 
 words! {
-    /// What keeps a second copy of the database.
+    /// How the database is replicated.
     pub enum Replication, "\"synchronous\" or \"external\"" {
         /// PostgreSQL's synchronous replication, which every write checks.
         Synchronous = "synchronous";
@@ -168,7 +168,7 @@ words! {
     pub enum PutsWhenStopped, "\"keep\" or \"refuse\"" {
         /// Queue them in the outbox.
         Keep = "keep";
-        /// Tell the device to retry later.
+        /// Refuse them, so that the device retries later.
         Refuse = "refuse";
     }
 }
@@ -226,7 +226,8 @@ impl fmt::Display for Separator {
 impl FromStr for Separator {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        // It must be valid in names; letters and digits would cut names apart.
+        // The separator must be valid in MQ names. Letters and digits are excluded because they would split
+        // ordinary names.
         match text {
             "%" | "/" | "." | "_" => Ok(Self(text.chars().next().unwrap_or('%'))),
             _ => Err(format!("invalid separator {text:?}: use one of % / . _")),
@@ -248,12 +249,12 @@ pub struct DevicePattern {
 }
 
 impl DevicePattern {
-    /// Returns whether the name matches.
+    /// Returns `true` if `name` matches the pattern.
     pub fn matches(&self, name: &str) -> bool {
         if self.open_end { name.starts_with(&self.start) } else { name == self.start }
     }
 
-    /// The names that start so; the default is `DEV*`.
+    /// Creates a pattern that matches names with the given prefix, such as the default `DEV*`.
     pub(super) fn starting_with(start: &str) -> Self {
         Self { start: start.to_owned(), open_end: true }
     }
@@ -268,7 +269,7 @@ impl fmt::Display for DevicePattern {
 impl FromStr for DevicePattern {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        // Patterns apply to the names that ids map to.
+        // Map `-` and `:` to `_`, because patterns match the MQ names that device ids are mapped to.
         let text = &text.replace(['-', ':'], "_");
         let (start, open_end) = text.strip_suffix('*').map_or((&**text, false), |start| (start, true));
         if !open_end || !start.is_empty() {
@@ -287,11 +288,11 @@ impl Setting for DevicePattern {
 /// The address of a queue manager: a server-connection channel, host and port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Address {
-    /// The channel.
+    /// The name of the server-connection channel.
     pub channel: mq_wire::ChannelName,
-    /// The host.
+    /// The host name or IP address.
     pub host: String,
-    /// The port.
+    /// The TCP port.
     pub port: u16,
 }
 
@@ -356,7 +357,8 @@ impl FromStr for LogLevel {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
         let levels = ["error", "warn", "info", "debug", "trace", "off"];
-        // A lone word that is no level would be taken as the name of a crate, and nothing would be logged.
+        // Reject a single word that is not a level, because it would be parsed as a crate name and nothing
+        // would be logged.
         let lone_word = text.chars().all(|c| c.is_ascii_alphanumeric());
         if lone_word && !levels.contains(&text.to_ascii_lowercase().as_str()) {
             return Err(format!("{text:?} is not one of {}{}", levels.join(", "), suggestion(text, levels)));

@@ -1,4 +1,5 @@
-//! `channels resolve`: what runmqsc does not ask before it decides about a batch in doubt.
+//! `channels resolve`: resolves an in-doubt batch after checking the outcome at the channel partner, which
+//! runmqsc does not do.
 
 use clap::{Args, Subcommand};
 

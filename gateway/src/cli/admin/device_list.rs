@@ -1,4 +1,5 @@
-//! Reads the file of a `devices` command: text or CSV, or JSON as this program and other platforms export it.
+//! Parses the device list file of a `devices` command: plain text, CSV, or JSON as exported by this program
+//! or other platforms.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -10,10 +11,10 @@ use user_input::list::{self, Entry};
 
 use crate::device::token_digest;
 
-/// The keys with which platforms mark a list as incomplete.
+/// The JSON keys that other platforms use to indicate that a list has more pages.
 const NEXT_PAGE_KEYS: [&str; 5] = ["nextToken", "nextLink", "nextPageToken", "continuationToken", "hasNext"];
 
-/// A device, and its token if the file has one.
+/// A device name, and its token if the file has one.
 pub(super) type Line = (String, Option<String>);
 
 /// The purpose for which a command reads a device list.
@@ -25,7 +26,7 @@ pub(super) enum Purpose {
     SetTokens,
 }
 
-/// Returns the devices of a list, or everything that is wrong with it.
+/// Parses a device list. On failure, the error lists every problem found.
 pub(super) fn parse(file: impl Display, text: &str, purpose: Purpose) -> anyhow::Result<Vec<Line>> {
     let sets_tokens = purpose == Purpose::SetTokens;
     let is_json = text.trim_start().starts_with(['[', '{']);
@@ -67,12 +68,12 @@ fn check_token(token: &str) -> Result<(), String> {
     token_digest(token).map(drop).map_err(|error| error.to_string())
 }
 
-/// Parses one or more JSON documents, each a device, a list of them, or an object around such a list. The `line` of an entry
-/// is its position.
+/// Parses one or more JSON documents, each of which is a device, an array of devices, or an object that wraps
+/// such an array. The `line` of an entry is its position in the list.
 fn parse_json(file: impl Display, text: &str) -> anyhow::Result<Vec<Entry>> {
     let (mut devices, mut has_next_page) = (Vec::new(), false);
     for document in serde_json::Deserializer::from_str(text).into_iter::<Value>() {
-        // The parser's message may quote a value.
+        // Omit the parser's message, because it may quote a value from the file.
         let document =
             document.map_err(|error| anyhow::anyhow!("{file}:{}: not valid JSON", error.line()))?;
         let is_error = ["error", "message", "errorMessage"].iter().any(|key| document[key].is_string());
@@ -110,7 +111,7 @@ fn parse_json(file: impl Display, text: &str) -> anyhow::Result<Vec<Entry>> {
 }
 
 fn devices_in(mut document: Value) -> Vec<Value> {
-    // A group has a name too, beside its list of devices.
+    // A device group also has a name, so it is recognized by its array of devices.
     let mut fields = document.as_object().into_iter().flatten();
     let is_group = fields.any(|(key, value)| value.is_array() && !list::name_columns(&[key]).is_empty());
     let is_device = !is_group && !name_keys(&document).is_empty();
@@ -125,7 +126,7 @@ fn devices_in(mut document: Value) -> Vec<Value> {
     }
 }
 
-/// Returns the keys of an object and of its `ids` that have text, with that text.
+/// Returns the non-empty string fields of `device` and of its `ids` object, as key-value pairs.
 fn texts(device: &Value) -> impl Iterator<Item = (&str, &str)> + Clone {
     let fields = [device, &device["ids"]].into_iter().filter_map(Value::as_object).flatten();
     fields.filter_map(|(key, value)| Some((key.as_str(), value.as_str().filter(|text| !text.is_empty())?)))
@@ -154,7 +155,7 @@ fn name_and_token(device: &Value) -> Result<(&str, Option<&str>), String> {
     Ok((name, only(texts(device).filter(|(key, _)| list::is_token_heading(key)).collect(), "token")?))
 }
 
-/// Returns the value of these fields, which must agree.
+/// Returns the value that all `fields` share, or an error if they differ.
 fn only<'a>(fields: Vec<(&str, &'a str)>, what: &str) -> Result<Option<&'a str>, String> {
     let Some((key, value)) = fields.first() else { return Ok(None) };
     match fields.iter().find(|(_, other)| other != value) {

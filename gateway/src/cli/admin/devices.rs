@@ -1,4 +1,4 @@
-//! `devices`: its subcommands, and those that are one operation on one name.
+//! `devices`: defines the subcommands and runs those that are a single operation on one device.
 
 mod list;
 mod show;

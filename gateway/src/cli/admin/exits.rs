@@ -1,4 +1,4 @@
-//! `exits list|reload`.
+//! `exits list|reload`: lists or reloads the receive exits.
 
 use clap::{Args, Subcommand};
 

@@ -1,4 +1,4 @@
-//! `explain-trigger`: what the next message on a queue would start, and why it would not.
+//! `explain-trigger`: explains whether the next message on a queue would fire its trigger, and if not, why.
 
 use clap::Args;
 
@@ -21,7 +21,8 @@ pub(in crate::cli) fn run(args: &ExplainTriggerArgs) -> anyhow::Result<()> {
     args.output.print(&format!("/trigger?queue={}", path_part(&args.queue)), |report| describe(&report))
 }
 
-/// The report for people: first what matters, then all conditions, then what happened lately.
+/// Formats the report as text: first the verdict and unmet conditions, then all conditions, then recent
+/// trigger events.
 fn describe(report: &TriggerReport) -> String {
     let TriggerReport { queue, triggers, depth, conditions, past } = report;
     let ends =

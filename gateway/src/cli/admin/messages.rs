@@ -1,4 +1,4 @@
-//! `messages`: what waits for a device; one message; its removal.
+//! `messages`: lists the messages waiting for a device, or shows or removes one of them.
 
 use std::io::{self, Write};
 
@@ -15,7 +15,7 @@ use crate::cli::table::{age, pairs, time, time_and_age};
 use crate::message_dump::dump::dump;
 use crate::report::{MessageContent, MessageQuery, MessageReport, Operation};
 
-/// Of the data, for people.
+/// The maximum number of data bytes shown in text output.
 const SHOWN_BYTES_MAX: usize = 4096;
 
 #[derive(Debug, Args)]

@@ -1,4 +1,4 @@
-//! `devices move`: orders a move or calls it off, and waits for its end.
+//! `devices move`: starts or cancels a move, and waits for it to finish.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -31,7 +31,8 @@ pub(in crate::cli) struct MoveArgs {
     /// Cancel an unfinished move; the other gateway must be running to return the messages it received
     #[arg(long, conflicts_with = "to")]
     abandon: bool,
-    /// End an unfinished move at this gateway, with the messages that are here, because the other gateway is lost
+    /// End an unfinished move at this gateway, with the messages that are here, because the other gateway is
+    /// lost
     #[arg(long, conflicts_with_all = ["to", "abandon", "wait"])]
     adopt: bool,
     /// Seconds to wait for the move to finish; 0 starts it and returns immediately
@@ -79,13 +80,13 @@ pub(in crate::cli) fn run(args: &MoveArgs) -> anyhow::Result<()> {
     Ok(writeln!(io::stdout(), "{}", user_input::escape_lines(&text))?)
 }
 
-/// A move for people.
+/// Formats the state of a move as one line of text.
 pub(in crate::cli) fn sentence(MoveReport { state, gateway, trouble }: &MoveReport) -> String {
     let trouble = trouble.as_ref().map_or_else(String::new, |trouble| format!(": {trouble}"));
     format!("{state} ({gateway}){trouble}")
 }
 
-/// Waits until a gateway serves the device; none is this one.
+/// Waits for the move to finish. Returns the gateway that then serves the device, or `None` for this gateway.
 fn served_by(MoveArgs { device, output, wait, abandon, .. }: &MoveArgs) -> anyhow::Result<Option<String>> {
     let until = clock::now().instant + Duration::from_secs((*wait).into());
     let mut told = None;

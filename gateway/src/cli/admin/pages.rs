@@ -1,4 +1,4 @@
-//! A long list of the service, printed page by page: as a table, or as one JSON array.
+//! Fetches a paginated list from the admin API and prints it as a table or as one JSON array.
 
 use std::io::{self, BufWriter, Write};
 
@@ -10,19 +10,20 @@ use crate::cli::http::ServiceArgs;
 use crate::cli::table::Table;
 use crate::report::Page;
 
-/// How a list is printed.
+/// The options for fetching and printing a paginated list.
 pub(in crate::cli) struct List<'a, T> {
     pub(in crate::cli) service: &'a ServiceArgs,
     pub(in crate::cli) json: bool,
-    /// Items at most.
+    /// The maximum number of items to print.
     pub(in crate::cli) limit: Option<usize>,
     pub(in crate::cli) heading: &'a [&'a str],
-    /// The cells of an item at a time.
+    /// The function that returns an item's table cells, given the current wall-clock time in milliseconds.
     pub(in crate::cli) row: fn(&T, u64) -> Vec<String>,
 }
 
 impl<T: Serialize + DeserializeOwned> List<'_, T> {
-    /// `query` is given where to go on, and how many are still wanted.
+    /// Prints the list at `path`. `query` builds each page's query from the cursor and the number of items
+    /// still required.
     pub(in crate::cli) fn print<Q: Serialize>(
         &self,
         path: &str,

@@ -1,4 +1,4 @@
-//! `park list|release|purge`.
+//! `park list|release|purge`: manages the messages parked for unknown devices.
 
 use std::io::{self, Write};
 

@@ -1,6 +1,8 @@
-//! `devices enrol|rotate|revoke|disable|enable|pause|resume|reset|remove`: each for some devices, or for a file of them.
+//! `devices enrol|rotate|revoke|disable|enable|pause|resume|reset|remove`: changes the devices named on the
+//! command line or in a file.
 //!
-//! Tokens are made here and the service hears only their digests. Their file is written first, so that none is set and lost.
+//! Tokens are generated here, and the service receives only their digests. The token file is written first,
+//! so that a token cannot be set and then lost.
 
 use std::fs::OpenOptions;
 use std::io::{self, IsTerminal, Write};
@@ -19,9 +21,10 @@ use crate::cli::response::ResultArgs;
 use crate::device::token_digest;
 use crate::report::{DeviceToken, Intake, Operation, OperationReport, RemoveMode, long_name_warning};
 
-/// Devices in one request, so that it stays below what the admin listener takes.
+/// The maximum number of devices per request, which keeps a request within the admin listener's size limit.
 const REQUEST_DEVICES_MAX: usize = 100;
-/// Up to so many devices get a line each when they are given tokens; more get a summary.
+/// The maximum number of devices that are listed individually when tokens are issued. Larger sets get a
+/// summary.
 const LISTED_DEVICES_MAX: usize = 10;
 
 #[derive(Debug, Subcommand)]
@@ -95,8 +98,8 @@ pub(in crate::cli) struct Selection {
     /// name and optionally a token column, or JSON such as the output of `devices list --json`
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Show the outcome without changing anything; fails if the real command would. Redirected standard output
-    /// gets the selected names
+    /// Show the outcome without changing anything; fails if the real command would. Redirected standard
+    /// output gets the selected names
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -135,7 +138,8 @@ pub(in crate::cli) fn run(command: &RegistryCommand) -> anyhow::Result<()> {
 }
 
 impl Selection {
-    /// Returns the selected devices, or none if a dry run can do no more than list them.
+    /// Returns the selected devices, or `None` if this is a dry run that can only list them because the
+    /// service cannot predict the outcome.
     fn lines(&self, purpose: Purpose) -> anyhow::Result<Option<Vec<Line>>> {
         let lines = match &self.file {
             Some(file) => {
@@ -145,14 +149,16 @@ impl Selection {
             }
             None => self.names.iter().map(|name| (name.to_string(), None)).collect(),
         };
-        // An unreachable service is reported once, and before any token is made.
+        // Check the service first, so that an unreachable one is reported only once and before any token is
+        // generated.
         let reached = self.output.service.get("/healthz");
         if !self.dry_run {
             return reached.map(|_| Some(lines));
         }
         let probe = Operation::EnrolDevices { devices: Vec::new() };
         let can_predict = reached.and_then(|_| destructive::predict(&self.output.service, &probe));
-        // Scripts read the names from standard output, and check a list without a service.
+        // Print the names for scripts that read standard output, and so that a list can be checked without a
+        // service.
         if can_predict.is_err() || !(self.output.json || io::stdout().is_terminal()) {
             lines.iter().try_for_each(|(name, _)| writeln!(io::stdout(), "{name}"))?;
         }
@@ -169,7 +175,7 @@ impl Selection {
         if self.dry_run { destructive::predict(service, operation) } else { service.operated(operation) }
     }
 
-    /// One device that is refused does not hold up the others.
+    /// Applies `operation` to each selected device. A failure for one device does not stop the others.
     pub(super) fn each(&self, operation: impl Fn(String) -> Operation) -> anyhow::Result<()> {
         let Some(lines) = self.lines(Purpose::Select)? else { return Ok(()) };
         let (count, mut report, mut failed) = (lines.len(), OperationReport::default(), Capped::default());
@@ -238,7 +244,7 @@ impl Tokens {
                 let _ = std::fs::remove_file(file);
             }
             let done = done.with_context(|| {
-                // Where the answer was lost, the file's tokens may be in force.
+                // If the response was lost, the tokens in the file may already be in effect.
                 let kept = self.out.as_ref().filter(|_| !is_unused).map(|file| {
                     format!(" ({0} was kept; use --file {0} to continue with its tokens)", file.display())
                 });
@@ -248,7 +254,7 @@ impl Tokens {
             if prints {
                 io::stdout().write_all(secrets.concat().as_bytes())?;
             }
-            // Standard output is for the tokens.
+            // Report to standard error, because standard output is reserved for the tokens.
             if self.devices.output.json || devices.len() <= LISTED_DEVICES_MAX {
                 self.devices.tell(done, &mut report, &mut io::stderr())?;
             }

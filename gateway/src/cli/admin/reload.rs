@@ -1,4 +1,4 @@
-//! `reload`.
+//! `reload`: applies configuration changes to the running service.
 
 use clap::Args;
 

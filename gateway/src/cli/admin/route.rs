@@ -1,4 +1,4 @@
-//! `route`: where a message would go, and why.
+//! `route`: explains how a message would be routed, without sending it.
 
 use std::io::{self, Write};
 

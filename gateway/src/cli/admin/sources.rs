@@ -1,4 +1,4 @@
-//! `sources list|test|start|stop|pause|resume|drop`.
+//! `sources list|test|start|stop|pause|resume|drop`: manages transmission queue sources and their outboxes.
 
 use clap::{Args, Subcommand, ValueEnum};
 
@@ -22,7 +22,8 @@ enum SourcesCommand {
     /// List sources and outboxes with their state
     #[command(after_help = "Example:\n  mqe-gateway sources list --json")]
     List(ReportArgs),
-    /// Check a source's connection, queues, permissions and limits, and print the MQSC that fixes each failure
+    /// Check a source's connection, queues, permissions and limits, and print the MQSC that fixes each
+    /// failure
     Test(preflight::TestArgs),
     /// Start a source, including one that stopped after an error
     #[command(after_help = "Example:\n  mqe-gateway sources start hq")]

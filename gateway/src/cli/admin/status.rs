@@ -1,4 +1,4 @@
-//! `status`: the state of everything, and what is wrong.
+//! `status`: shows the state of the running service and any problems.
 
 use clap::Args;
 
@@ -25,7 +25,7 @@ type Lines = Vec<(&'static str, String)>;
 
 fn layout(FullStatus { status: r, listening, last_backup, incoming, ha }: &FullStatus) -> String {
     let roles = ha.iter().map(|ha| ("nodes", user_input::escape(&ha.to_string()).into_owned())).collect();
-    // A service that does not list its listeners does not record its backups either.
+    // An older service that does not list its listeners does not record backups either.
     let backup =
         Vec::from_iter((!listening.is_empty()).then(|| ("last backup", backup(last_backup.as_ref()))));
     let lines = [
@@ -85,7 +85,7 @@ fn incoming_lines(incoming: &IncomingReport) -> Lines {
     let IncomingReport { bytes: used, bytes_max, waiting, refused, stalled } = *incoming;
     let counts = format!("{waiting} waiting, {refused} refused and {stalled} stalled since startup");
     let text = format!("{} of {} in memory; {counts}", bytes(used), bytes(bytes_max));
-    // An older service does not report it.
+    // An older service does not report incoming message memory, so its limit reads as 0.
     (bytes_max > 0).then_some(("incoming", text)).into_iter().collect()
 }
 

@@ -1,4 +1,4 @@
-//! `trace`: what happened to a message for a device.
+//! `trace`: shows the delivery history of a device message.
 
 use std::io::{self, Write};
 

@@ -1,8 +1,9 @@
-//! The main job for somebody who has never seen it: an MQ application and a fleet of devices around a service that is
-//! killed in the middle; and the proof by the application's own numbers that nothing was lost, doubled or reordered.
+//! Runs the demo: an MQ application and a fleet of devices exchange messages through a service that is killed
+//! midway. The application's sequence numbers then verify that no message was lost, duplicated or reordered.
 //!
-//! The service is a process of its own, so that SIGKILL is one. Application and devices are played by `device-sim`'s
-//! fleet in this process, over real sockets; its ledger shares nothing with the gateway.
+//! The service runs as a separate process so that it can be killed with SIGKILL. `device-sim`'s fleet
+//! simulates the application and the devices in this process, over real sockets. The fleet's ledger is
+//! independent of the gateway.
 
 mod child;
 mod serve;
@@ -25,40 +26,41 @@ use crate::report::{RouteReport, StatusReport};
 use child::Service;
 pub(super) use serve::serve;
 
-/// What is to be played.
+/// The parameters of a demo run.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct DemoOptions {
-    /// Devices.
+    /// The number of devices.
     pub(crate) devices: u32,
-    /// Messages for each device, and from each.
+    /// The number of messages to and from each device.
     pub(crate) messages: u32,
-    /// Bytes of a message.
+    /// The message size in bytes.
     pub(crate) size: usize,
-    /// The report as JSON in place of the story.
+    /// Whether to print the report as JSON instead of describing each step.
     pub(crate) json: bool,
 }
 
-/// The gateway's name by default.
+/// The default gateway name.
 const GATEWAY: &str = "GATE1";
-/// Messages in a unit of work of the application.
+/// The number of messages in each of the application's units of work.
 const UNIT_MESSAGES: u32 = 20;
-/// How long the application takes to put, so that there is something to see.
+/// The period over which the application spreads its puts, so that progress is visible.
 const PUT_SECONDS: f64 = 2.0;
-/// The fraction of device connections that is cut at some byte.
+/// The fraction of device connections that are dropped at an arbitrary byte.
 const CUT: f64 = 0.15;
-/// The service is killed when both kinds of work are in flight, which comes within this time.
+/// The timeout for the fleet to reach an expected state, such as having both puts and confirms in flight so
+/// that the service can be killed.
 const MOMENT_WITHIN: Duration = Duration::from_secs(20);
 
-/// What was in flight when the service was killed.
+/// The work that was in flight when the service was killed.
 #[derive(Debug, Clone, Copy, serde::Serialize)]
 struct InFlight {
     /// Messages put in a unit of work that was not committed.
     puts: u64,
-    /// Messages that devices had stored, and whose confirm was not answered.
+    /// Messages that devices had stored, but whose confirmation was not yet acknowledged.
     confirms: u64,
 }
 
-/// Plays it; false if the proof failed.
+/// Runs the demo. Returns `false` if verification failed.
 pub(crate) async fn run(options: DemoOptions) -> anyhow::Result<bool> {
     let say = |line: String| {
         if !options.json {
@@ -188,7 +190,7 @@ fn fleet_options(
     })
 }
 
-/// The last word.
+/// Formats the final verification summary.
 fn proof(report: &Report, left: u64, size: usize) -> String {
     let (down, up) = (&report.down.account, &report.up.account);
     let lost = down.lost.count + up.lost.count;
@@ -201,7 +203,7 @@ fn proof(report: &Report, left: u64, size: usize) -> String {
     )
 }
 
-/// The application and the devices, and how far they are.
+/// The running simulation of the application and the devices, with its progress counters.
 struct Fleet {
     task: JoinHandle<anyhow::Result<Report>>,
     progress: Arc<Progress>,
@@ -209,12 +211,12 @@ struct Fleet {
 }
 
 impl Fleet {
-    /// Waits until something is the case.
+    /// Waits until `reached` returns `true`.
     async fn until(&self, mut reached: impl FnMut() -> bool) -> anyhow::Result<()> {
         let wait = async {
             while !reached() {
                 anyhow::ensure!(!self.task.is_finished(), "the fleet ended early");
-                // The moment looked for may last for less than the clock's tick of a sleep.
+                // Yield instead of sleeping, because the condition may hold for less than one timer tick.
                 tokio::task::yield_now().await;
             }
             Ok(())
@@ -222,7 +224,7 @@ impl Fleet {
         tokio::time::timeout(MOMENT_WITHIN, wait).await.context("the demo timed out")?
     }
 
-    /// The moment at which puts and confirms are both in flight.
+    /// Waits until puts and confirms are in flight at the same time, and returns their counts.
     async fn in_flight(&self) -> anyhow::Result<InFlight> {
         let look = || {
             let confirmed = self.counts.confirmed.load(Ordering::Relaxed);

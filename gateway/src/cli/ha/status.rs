@@ -1,4 +1,4 @@
-//! `ha status`: the lease and the nodes as the database has them, and what is wrong.
+//! `ha status`: shows the lease and the nodes as recorded in the database, and any problems.
 
 use std::io::{self, Write};
 
@@ -27,7 +27,8 @@ pub(super) fn nodes(config: &Config, database: &Database, head: &Head) -> anyhow
     let node = |row: pg_mirror::NodeRow| {
         let mut report =
             NodeReport { node: row.name, ..serde_json::from_str(&row.report).unwrap_or_default() };
-        // Just after a takeover, the head is newer than the reports.
+        // Correct the role from the mirror's head, which is newer than the nodes' reports just after a
+        // takeover.
         if report.epoch < head.epoch || head.holder.is_none() {
             let holds = head.holder.is_some() && report.node == head.node;
             report.role = if holds { NodeRole::Active } else { NodeRole::Standby };
@@ -84,7 +85,8 @@ fn problems(head: &Head, nodes: &[Node]) -> Vec<String> {
     problems_of_nodes(&Vec::from_iter(nodes.iter().filter(|node| !node.is_silent).map(|node| &node.report)))
 }
 
-/// Lists what the nodes do not have in common. That may be intended, as during a rolling change.
+/// Returns notes on the differences between running nodes. Differences may be intentional, as during a
+/// rolling change.
 fn notes(nodes: &[Node]) -> Vec<String> {
     let mut running = nodes.iter().filter(|node| !node.is_silent).map(|node| &node.report);
     let (Some(first), mut notes) = (running.next(), Vec::new()) else { return Vec::new() };

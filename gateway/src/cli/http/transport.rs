@@ -1,4 +1,5 @@
-//! The ways to the admin API, as streams for the upgrade to MQ and as transports for ureq.
+//! Transports to the admin API (Unix socket, TCP and TLS), used both by ureq and for the upgrade to the MQ
+//! protocol.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,19 +14,19 @@ use ureq::unversioned::transport::{
 
 use super::{CONNECT_TIME_MAX, first_reachable};
 
-/// The host of a request over the admin socket. No connection is made to this address.
+/// The placeholder host for requests over the admin socket. No connection is made to this address.
 const SOCKET_HOST: &str = "127.0.0.1:0";
 
 type Stream = Box<dyn mq_client::Transport>;
 
-/// The certificates and the name with which the admin listener is reached.
+/// The TLS configuration and server name for connecting to the admin listener.
 #[derive(Debug, Clone)]
 pub(super) struct AdminTls {
     pub(super) connector: mqe_tls::Connector,
     pub(super) server: Server,
 }
 
-/// How the admin API is reached.
+/// The transport used to reach the admin API.
 #[derive(Debug)]
 pub(super) enum Link {
     /// An open connection to the admin socket.
@@ -73,7 +74,7 @@ impl Link {
         })
     }
 
-    /// Connects for ureq. The calling thread must not belong to a runtime.
+    /// Opens a blocking connection for ureq. The calling thread must not be inside a Tokio runtime.
     fn transport(&self, details: &ConnectionDetails<'_>) -> io::Result<Blocking> {
         let socket = self.dial(details.addrs.first().ok_or(io::ErrorKind::AddrNotAvailable)?)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -89,7 +90,8 @@ enum Dialled {
     Tcp(std::net::TcpStream),
 }
 
-/// Reports every failure to connect as [`ureq::Error::Other`], to distinguish it from a failure after the request was sent.
+/// Reports every failure to connect as [`ureq::Error::Other`], to distinguish it from a failure after the
+/// request was sent.
 impl Connector for Link {
     type Out = Either<<TcpConnector as Connector>::Out, Blocking>;
 
@@ -106,7 +108,7 @@ impl Connector for Link {
     }
 }
 
-/// A blocking view of a stream, for one request.
+/// A blocking adapter over an async stream, used for one request.
 #[derive(Debug)]
 pub(super) struct Blocking {
     stream: Stream,
@@ -122,7 +124,8 @@ impl Transport for Blocking {
     fn transmit_output(&mut self, amount: usize, timeout: NextTimeout) -> Result<(), ureq::Error> {
         wait(&self.runtime, timeout.for_write(), async {
             match self.stream.write_all(&self.buffers.output()[..amount]).await {
-                // The service refuses a request without reading its body, and the response can still be read.
+                // The service may reject a request without reading its body, and the response can still be
+                // read.
                 Err(error)
                     if matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) =>
                 {

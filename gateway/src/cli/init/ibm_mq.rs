@@ -1,5 +1,5 @@
-//! Prints the MQSC that prepares an IBM MQ queue manager for a gateway: objects, a channel that admits one user with its
-//! password, and that user's authorities.
+//! Prints the MQSC that prepares an IBM MQ queue manager for a gateway: objects, a channel that admits one
+//! user with its password, and that user's authorities.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,12 +8,13 @@ use mq_wire::tls::CipherSpec;
 use crate::remote::{Endpoint, certificate_files};
 use crate::settings::{Config, MessageContext, SourceSection};
 
-/// The channel and the user, where the configuration names none.
+/// The default channel name. It and `USER` apply when the configuration does not specify them.
 const CHANNEL: &str = "MQE.GATEWAY";
 const USER: &str = "mqegate";
-/// The queues that the gateway may put to, where `may_put` does not name them.
+/// The fallback authority profile for the queues that the gateway may put to, used when a `may_put` pattern
+/// is too broad.
 const APPLICATION_QUEUES: &str = "APP.**";
-/// Matches the dead-letter queues of a default and of a developer queue manager.
+/// An authority profile that matches the dead-letter queues of both a default and a developer queue manager.
 const DEAD_LETTER_QUEUES: &str = "**.DEAD.LETTER.QUEUE";
 /// IBM's default MAXMSGL of a queue manager, which neither a queue nor a channel may exceed.
 const MESSAGE_BYTES_MAX: u32 = 4_194_304;
@@ -36,7 +37,7 @@ pub(in crate::cli) struct Script<'a> {
     source: &'a SourceSection,
     /// The transmission queue.
     queue: String,
-    /// The queue manager aliases that lead to it.
+    /// The queue manager aliases that resolve to the transmission queue.
     pub(in crate::cli) aliases: BTreeSet<String>,
     /// The user, escaped for a quoted MQSC string.
     user: String,
@@ -157,7 +158,8 @@ impl<'a> Script<'a> {
         )
     }
 
-    /// Setting context needs the authority on both the queue manager and the queue.
+    /// Returns the `,SETID` suffix if the source sets identity context. That authority is required on both
+    /// the queue manager and the queue.
     pub(in crate::cli) fn set_id(&self) -> &'static str {
         if self.source.context == MessageContext::SetIdentity { ",SETID" } else { "" }
     }
@@ -220,8 +222,9 @@ fn user_of(source: &SourceSection) -> &str {
     if source.user.is_empty() { USER } else { &source.user }
 }
 
-/// Returns the authority profiles for the `may_put` patterns. A pattern is taken over if it is a name or ends in `.*`. A
-/// wider one could cover transmission and command queues, and gives [`APPLICATION_QUEUES`] instead.
+/// Returns the authority profiles for the `may_put` patterns. A pattern is converted directly if it is a
+/// plain name or ends in `.*`. A broader pattern could cover transmission and command queues, so it is
+/// replaced with [`APPLICATION_QUEUES`].
 pub(in crate::cli) fn application_queues(config: &Config) -> BTreeSet<String> {
     let classes = config.classes.iter().map(|class| &class.devices).chain([&config.devices]);
     let profile = |pattern: &str| match pattern.strip_suffix(".*").unwrap_or(pattern) {

@@ -1,4 +1,4 @@
-//! `init --production`: a secure configuration, its MQSC script and a first certificate.
+//! `init --production`: writes a secure configuration, its MQSC script and an initial certificate.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -12,7 +12,7 @@ use crate::settings::DEFAULT_FILE;
 
 const CONFIG: &str = include_str!("../../../examples/production/mqe-gateway.toml");
 const SCRIPT: &str = include_str!("../../../examples/production/objects.mqsc");
-/// The data directory as [`CONFIG`] has it.
+/// The data directory that [`CONFIG`] specifies.
 const DATA: &str = "/var/lib/mqe-gateway";
 
 pub(super) fn write(directory: &Path, hosts: &[String], data: Option<&Path>) -> anyhow::Result<()> {

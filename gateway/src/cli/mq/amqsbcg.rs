@@ -1,5 +1,5 @@
-//! `amqsbcg`: looks at messages and leaves them where they are. Descriptor and headers field by field, data in hex and
-//! text.
+//! `amqsbcg`: browses messages without removing them. Prints the descriptor and headers field by field, and
+//! the data as hex and text.
 
 use std::io::{self, BufWriter, Write};
 
@@ -64,14 +64,15 @@ async fn browse(args: &BrowseArgs) -> anyhow::Result<()> {
         .await
         .with_context(|| format!("cannot open {}", args.queue))?;
     let mut out = BufWriter::new(io::stdout());
-    // The first of several with one id, unless more are asked for.
+    // With `--id`, show only the first matching message unless `--count` is given.
     let count = args.count.unwrap_or(if args.id.is_some() { 1 } else { u64::MAX });
     let mut number = 0;
     while number < count {
-        // Version 2 brings all fields; in version 1 some would be in a header that nobody put there.
+        // Request version 2 to get all fields. With version 1, some would arrive in an extra header (MQMDE)
+        // that the sender did not put.
         let md = Mqmd { version: 2, msg_id: args.id.unwrap_or(MsgId::NONE), ..Mqmd::default() };
         let got = match connection.get_whole(handle, md.clone(), browse_options(args)).await {
-            // The channel takes its beginning, and the browse goes on behind it.
+            // Fetch as much of the message as the channel allows, so that the browse continues after it.
             Err(ClientError::TooLongForChannel { .. }) => {
                 let mut gmo = browse_options(args);
                 gmo.options |= GetOptions::ACCEPT_TRUNCATED_MSG;
@@ -82,7 +83,7 @@ async fn browse(args: &BrowseArgs) -> anyhow::Result<()> {
         let Some(got) = got.with_context(|| format!("cannot browse {}", args.queue))? else { break };
         number += 1;
         print(args, number, &got, &mut out)?;
-        // Whoever waits sees what came.
+        // Flush each message, so that it is visible while the next browse waits.
         out.flush()?;
     }
     connection.close(handle, CloseOptions::empty()).await?;
@@ -100,7 +101,7 @@ fn browse_options(args: &BrowseArgs) -> Mqgmo {
     let wait = if args.wait == 0 { GetOptions::empty() } else { GetOptions::WAIT };
     Mqgmo {
         version: 2,
-        // All properties, as the header that they travel in.
+        // Return all properties in their wire form, an MQRFH2 header.
         options: wait
             | GetOptions::BROWSE_NEXT
             | GetOptions::FAIL_IF_QUIESCING

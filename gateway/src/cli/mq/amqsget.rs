@@ -1,4 +1,5 @@
-//! `amqsget`: messages become lines. A message leaves its queue when its line is written.
+//! `amqsget`: prints each message as a line. A message is removed from its queue only after its line has been
+//! written.
 
 use std::io::{self, BufWriter, IsTerminal, Write};
 
@@ -17,7 +18,7 @@ use crate::cli::{PROGRAM, block_on};
 use crate::message_dump::chain::PropertyShown;
 use crate::telemetry::print_error;
 
-/// Messages in one unit of work.
+/// The maximum number of messages in one unit of work.
 const UNIT_MESSAGES_MAX: u64 = 100;
 
 #[derive(Debug, Args)]
@@ -57,7 +58,7 @@ async fn get_all(args: &GetArgs) -> anyhow::Result<()> {
     let mut left = args.count.unwrap_or(u64::MAX);
     let (mut uncommitted, mut has_noted) = (0, false);
     while left > 0 {
-        // Waiting with an open unit of work would keep from others what is printed already.
+        // Do not wait with an open unit of work, which would keep the messages already printed locked.
         let wait = if uncommitted == 0 { args.wait } else { 0 };
         let got = connection
             .get(handle, Mqmd::default(), get_options(wait), connection.max_msg_length())
@@ -80,7 +81,7 @@ async fn get_all(args: &GetArgs) -> anyhow::Result<()> {
             None if uncommitted == 0 => break,
             None => {}
         }
-        // Written first: if the line cannot be written, its message is backed out.
+        // Flush before committing, so that a message is backed out if its line cannot be written.
         out.flush()?;
         connection.commit().await.map_err(|error| with_uncommitted(error, uncommitted))?;
         uncommitted = 0;
@@ -89,7 +90,7 @@ async fn get_all(args: &GetArgs) -> anyhow::Result<()> {
     Ok(connection.disconnect().await?)
 }
 
-/// Adds to an error how many of the printed messages were not committed.
+/// Adds the number of printed but uncommitted messages to `error`.
 fn with_uncommitted(error: ClientError, uncommitted: u64) -> anyhow::Error {
     if uncommitted == 0 {
         return error.into();
@@ -110,7 +111,7 @@ fn get_options(wait_seconds: u32) -> Mqgmo {
     }
 }
 
-/// Returns whether the message had properties that were not printed.
+/// Prints a message. Returns `true` if it had properties that were not printed.
 fn print(args: &GetArgs, message: &Got, out: &mut impl Write) -> io::Result<bool> {
     let described = Described::by(&message.md);
     let properties = properties_of(described, &message.data);
@@ -119,7 +120,7 @@ fn print(args: &GetArgs, message: &Got, out: &mut impl Write) -> io::Result<bool
         let mut line = as_json(&Mqmd { format, encoding, ccsid, ..message.md.clone() }, &data);
         for property in properties.iter() {
             let shown = PropertyShown::of(property.full_name(), property.value.clone());
-            // A name may be repeated.
+            // A property name may be repeated, in which case its values are collected in an array.
             match &mut line["properties"][shown.name] {
                 Value::Array(values) => values.push(shown.value),
                 slot @ Value::Null => *slot = shown.value,

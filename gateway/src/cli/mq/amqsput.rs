@@ -1,4 +1,4 @@
-//! `amqsput`: lines become messages.
+//! `amqsput`: puts each input line as a message.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -85,7 +85,7 @@ struct Putter<'a> {
     properties: Properties,
     connection: Connection,
     handle: i32,
-    /// Messages that are put.
+    /// The number of messages put so far.
     done: u64,
 }
 
@@ -96,7 +96,7 @@ impl Putter<'_> {
             rfh2_of(&self.properties, Described::by(&md), &data);
         for _ in 0..self.args.count {
             let md = Mqmd { format, encoding, ccsid, ..md.clone() };
-            // Each by itself: what was confirmed here is put, whatever happens to the next one.
+            // Put outside syncpoint, so that a confirmed put stays in effect even if a later one fails.
             let options = PutOptions::NO_SYNCPOINT | PutOptions::FAIL_IF_QUIESCING;
             let pmo = Mqpmo { options, ..Mqpmo::default() };
             let put = self.connection.put(self.handle, md, pmo, data.clone()).await.with_context(|| {
@@ -124,7 +124,7 @@ impl Putter<'_> {
         Ok(())
     }
 
-    /// The puts that the queue manager has confirmed.
+    /// Returns a summary of the puts that the queue manager has confirmed.
     fn total(&self) -> String {
         let messages = if self.done == 1 { "message" } else { "messages" };
         format!("put {} {messages} to {}", self.done, self.args.target())

@@ -1,4 +1,4 @@
-//! `setmqaut`, `dspmqaut` and `dmpmqaut`: IBM MQ's authority commands, carried out as MQSC.
+//! `setmqaut`, `dspmqaut` and `dmpmqaut`: IBM MQ's authority commands, implemented with MQSC.
 
 use std::ffi::OsString;
 use std::io::{self, Write};
@@ -13,7 +13,8 @@ use super::runmqsc::{Target, TargetArgs};
 use crate::report::full_type_name;
 use crate::service::Offline;
 
-/// Replaces the `-` of an authority to remove, which would otherwise be read as options.
+/// The character that replaces the leading `-` of an authority to revoke, so that clap does not parse it as
+/// options.
 const REMOVAL: char = '!';
 /// The pseudo-authority that deletes a record.
 const REMOVE: &str = "REMOVE";
@@ -95,7 +96,7 @@ struct Entity {
     group: Option<String>,
 }
 
-/// Returns the words that an attribute of an authority record can have.
+/// Returns the allowed keywords for an attribute of an authority record.
 fn choices(attribute: Attribute) -> impl Iterator<Item = Keyword> {
     let words = match mqsc::row(ObjectKind::AuthorityRecord, attribute).map(mqsc::Row::values) {
         Some(ValueType::Choice(words) | ValueType::List { of: &ValueType::Choice(words), .. }) => words,
@@ -118,7 +119,7 @@ pub(super) fn object_type(text: &str) -> Result<Keyword, String> {
     choice(Attribute::OBJTYPE, full_type_name(text))
 }
 
-/// Returns whether the authority is granted, and its word in MQSC.
+/// Parses `+authority` or its revocation. Returns `true` for a grant, and the authority's MQSC keyword.
 fn change(text: &str) -> Result<(bool, String), String> {
     let word = text.strip_prefix(['+', REMOVAL]).ok_or("write +put to grant, or -put to revoke")?;
     let word =
@@ -126,7 +127,7 @@ fn change(text: &str) -> Result<(bool, String), String> {
     Ok((text.starts_with('+'), word.to_owned()))
 }
 
-/// Rewrites arguments such as `-get` in a command line of `setmqaut`, so that they are not taken for `-g et`.
+/// Rewrites arguments such as `-get` in a `setmqaut` command line, so that they are not parsed as `-g et`.
 pub(in crate::cli) fn protect_removals(args: Vec<OsString>) -> impl Iterator<Item = OsString> {
     let is_setmqaut = args.iter().take(2).any(|arg| Path::new(arg).ends_with("setmqaut"));
     args.into_iter().map(move |arg| {
@@ -141,7 +142,8 @@ fn quoted(text: &str) -> String {
 }
 
 impl Object {
-    /// Returns the parameters that name the object; `word` is that of its name.
+    /// Returns the MQSC parameters that identify the object. `word` is the keyword for its name, such as
+    /// `PROFILE`.
     fn parameters(&self, word: &str) -> anyhow::Result<String> {
         let name = match &self.profile {
             _ if self.object_type == Keyword::QMGR => String::new(),
@@ -159,7 +161,7 @@ impl Entity {
     }
 }
 
-/// Runs commands, none of them if one has a syntax error, and returns their output.
+/// Runs `commands` and returns the output of the last one. Runs none if any has a syntax error.
 fn run(mut target: Target, commands: &[String]) -> anyhow::Result<String> {
     let mut output = Vec::new();
     let mut run_all = || {
@@ -259,7 +261,7 @@ pub(in crate::cli) fn dump(args: &DumpArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// An authority record of a dump.
+/// An authority record parsed from exported definitions.
 pub(super) struct Record {
     pub(super) mqsc: String,
     pub(super) object_type: Keyword,
@@ -270,7 +272,8 @@ pub(super) struct Record {
 }
 
 impl Record {
-    /// Returns the records among exported definitions. One that can no longer be set is reported and left out.
+    /// Parses the authority records in exported definitions. A record that is not a valid command is reported
+    /// and skipped.
     pub(super) fn all_in(definitions: &str) -> Vec<Self> {
         let record = |located: mqsc::Located| {
             let command = located.command.inspect_err(|errors| {

@@ -1,4 +1,5 @@
-//! How the queue manager tools connect: `--connect`, else MQSERVER, else the developer channel on this machine.
+//! Connection options for the MQ tools. The address comes from `--connect`, then MQSERVER, then the local
+//! developer channel.
 
 use std::path::PathBuf;
 
@@ -15,16 +16,16 @@ use mqsc::Attribute;
 use crate::cli::http::{Denied, ServiceArgs};
 use crate::cli::password::{password_of, password_or_first_line};
 
-/// Where a tool connects when nobody says: a channel, and this.
+/// The transport and address used, with a default channel, when none is specified.
 const DEFAULT_PLACE: &str = "TCP/127.0.0.1(1414)";
 pub(in crate::cli) const APP_CHANNEL: &str = "DEV.APP.SVRCONN";
-/// For tools that need more than an application.
+/// The default channel for tools that need administrative authority.
 pub(in crate::cli) const ADMIN_CHANNEL: &str = "DEV.ADMIN.SVRCONN";
 
 #[derive(Debug, Clone, Default, Args)]
 pub(in crate::cli) struct ConnectArgs {
-    /// Channel and address, or several addresses separated by commas [default: DEV.APP.SVRCONN at 127.0.0.1(1414); DEV.ADMIN.SVRCONN for administration
-    /// tools]
+    /// Channel and address, or several addresses separated by commas [default: DEV.APP.SVRCONN at
+    /// 127.0.0.1(1414); DEV.ADMIN.SVRCONN for administration tools]
     #[arg(long, value_name = "CHANNEL/TCP/host(port)", env = "MQSERVER")]
     connect: Option<String>,
     /// User to connect as; the password is read from MQ_PASSWORD, --password-file or a prompt
@@ -54,7 +55,8 @@ pub(in crate::cli) struct ConnectArgs {
 }
 
 impl ConnectArgs {
-    /// Whether somebody has said where or as whom, and not MQSERVER alone, which is for applications.
+    /// Returns `true` if a destination, user or TLS option was given on the command line. MQSERVER alone does
+    /// not count, because it is meant for applications.
     pub(in crate::cli) fn is_given(&self) -> bool {
         let has_tls_option = self.cipher.is_some() || self.peer_name.is_some() || self.sni.is_some();
         self.user.is_some()
@@ -91,7 +93,8 @@ impl ConnectArgs {
         })
     }
 
-    /// What was said, for programs that find the queue manager by MQSERVER.
+    /// Returns the `--connect` or MQSERVER value, unless a CCDT is used. It is in the format that other
+    /// programs expect in MQSERVER.
     pub(in crate::cli) fn server(&self) -> Option<String> {
         self.connect.clone().filter(|text| !text.is_empty() && self.ccdt.is_none())
     }
@@ -167,7 +170,8 @@ impl Destination {
         self.connect().await.map_err(|error| self.explain(error))
     }
 
-    /// Adds a hint if the channel may be unknown because of its letter case, or refuses the TLS options.
+    /// Adds a hint to `error` if the likely cause is the channel name's letter case, a queue manager group in
+    /// the CCDT, or the TLS options.
     pub(in crate::cli) fn explain(&self, error: ClientError) -> anyhow::Error {
         match error.reason() {
             Reason::UNKNOWN_CHANNEL_NAME => with_case_hint(error, &self.channel().to_string()),
@@ -200,7 +204,8 @@ impl Destination {
         })
     }
 
-    /// Connects to the first address that accepts. The error is the one that explains most.
+    /// Connects to the first address that accepts the connection. If all fail, returns the most informative
+    /// error.
     pub(in crate::cli) async fn connect(&self) -> Result<Connection, ClientError> {
         let mut outcome = Connection::connect_with(&self.first.0, self.first.1.as_ref()).await;
         for (options, tls) in &self.others {
@@ -228,7 +233,7 @@ impl ClientArgs {
     pub(in crate::cli) fn destination(&self, appl_name: &str) -> anyhow::Result<Destination> {
         let mut channel = self.channel.clone();
         if channel.user.is_none() && channel.user_of_stdin.is_none() {
-            // As in IBM MQ's sample programs.
+            // IBM MQ's sample programs also take the user from this variable.
             channel.user_of_stdin = std::env::var("MQSAMP_USER_ID").ok().filter(|user| !user.is_empty());
         }
         channel.destination(&self.tls, appl_name, APP_CHANNEL, QMgrName::BLANK)
@@ -255,8 +260,8 @@ impl AdminConnectArgs {
         self.channel.destination(&self.service.tls, appl_name, default_channel, q_mgr)
     }
 
-    /// Connects to the queue manager, which must have this name unless that is blank. Without any option, and without a service in
-    /// the default data directory, it uses `default_channel` on this machine.
+    /// Connects to the queue manager, which must be named `q_mgr` unless that is blank. If no option is given
+    /// and the default data directory has no running service, falls back to `default_channel` on localhost.
     pub(in crate::cli) async fn connect(
         &self,
         appl_name: &str,
@@ -297,7 +302,8 @@ pub(in crate::cli) async fn open_queue(
         .handle)
 }
 
-/// MQ names are case-sensitive, and MQSC folds those that are not quoted.
+/// Suggests the upper-case name, because MQ names are case-sensitive and MQSC converts unquoted names to
+/// upper case.
 fn with_case_hint(error: ClientError, name: &str) -> anyhow::Error {
     let upper = name.to_ascii_uppercase();
     if upper == name {

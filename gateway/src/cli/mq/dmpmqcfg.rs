@@ -1,4 +1,4 @@
-//! `dmpmqcfg`: the objects of a queue manager as commands of MQSC that make them again.
+//! `dmpmqcfg`: exports a queue manager's objects as MQSC commands that recreate them.
 
 use std::io::{self, BufWriter, IsTerminal, Write};
 
@@ -60,7 +60,8 @@ enum Export {
 }
 
 impl Export {
-    /// Policies are not stored, so there are none to export.
+    /// Returns `true` if `command` belongs in this export. `Policy` matches nothing, because policies are not
+    /// stored.
     fn includes(self, command: &str) -> bool {
         let starts =
             [("SET AUTHREC", Self::Authrec), ("SET CHLAUTH", Self::Chlauth), ("DEFINE SUB(", Self::Sub)];
@@ -75,7 +76,7 @@ pub(in crate::cli) fn run(args: &DmpmqcfgArgs) -> anyhow::Result<()> {
     let export = if args.form == Form::Setmqaut { Export::Authrec } else { args.export };
     let mut out = BufWriter::new(io::stdout().lock());
     if export == Export::Authrec {
-        // With -t, the records for objects of that type.
+        // Here `-t` selects the authority records for objects of that type.
         let object_type = super::authority::object_type(&args.kind).ok();
         let mut records = Record::all_in(&target.definitions("authrec", &args.name)?);
         records.retain(|record| object_type.is_none_or(|wanted| wanted == record.object_type));

@@ -1,4 +1,4 @@
-//! `dspmq`: the queue managers below the data directory, and whether they run. It only looks.
+//! `dspmq`: lists the queue managers under the data directory and their status, without changing anything.
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use crate::cli::place::Place;
 use crate::core::Identity;
 use crate::report::Listeners;
 
-/// Where STATUS begins, counted from 0.
+/// The zero-based column at which STATUS starts.
 const STATUS_COLUMN: usize = 58;
 
 #[derive(Debug, Args)]
@@ -63,7 +63,7 @@ enum What {
     All,
 }
 
-/// What is known of a queue manager.
+/// A queue manager found in a data directory.
 #[derive(Debug, PartialEq, Eq)]
 struct Found {
     endpoints: Endpoints,
@@ -71,7 +71,7 @@ struct Found {
     data: PathBuf,
 }
 
-/// The words of the manuals.
+/// A queue manager status, named as in the IBM MQ documentation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Status {
     Starting,
@@ -94,14 +94,18 @@ impl Status {
         }
     }
 
-    /// `stage` is what was said last, none by a directory on which nobody was ready yet. A start says nothing before it is
-    /// ready: one after a kill looks as if it ran already.
+    /// Derives the status from the directory lock and the last recorded `stage`, which is `None` if no
+    /// service has ever become ready there.
+    ///
+    /// A service records nothing until it is ready, so one that is starting after a kill already appears as
+    /// running.
     fn of(in_use: bool, stage: Option<Stage>) -> Self {
         match (in_use, stage) {
             (true, Some(Stage::Running)) => Self::Running,
             (true, Some(Stage::Quiescing)) => Self::Quiescing,
             (true, None | Some(Stage::Ended | Stage::EndedImmediately)) => Self::Starting,
-            // Made by a restore, or by a start that did not come so far: nothing ran.
+            // Without a stage, the directory was created by a restore or by a start that never became ready,
+            // so nothing has run.
             (false, None | Some(Stage::Ended)) => Self::EndedNormally,
             (false, Some(Stage::EndedImmediately)) => Self::EndedImmediately,
             (false, Some(Stage::Running | Stage::Quiescing)) => Self::EndedUnexpectedly,
@@ -135,7 +139,7 @@ pub(in crate::cli) fn run(args: &DspmqArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The directory itself and those directly below it, as far as they are data directories.
+/// Returns the data directories among `root` and its immediate subdirectories.
 fn data_directories(root: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let failed = || format!("cannot read {}; use --data DIR to specify another directory", root.display());
     let mut below = Vec::new();
@@ -153,7 +157,8 @@ fn data_directories(root: &Path) -> anyhow::Result<Vec<PathBuf>> {
 impl Found {
     fn look(data: PathBuf) -> anyhow::Result<Self> {
         let in_use = || tools::is_in_use(&data).with_context(|| format!("cannot access {}", data.display()));
-        // It may end between two looks: what it says as the last thing is believed only if it was so before and after.
+        // The service may stop while the endpoints file is read, so accept the file only if the lock state is
+        // the same before and after.
         let mut before = in_use()?;
         let (in_use, endpoints) = loop {
             let endpoints = read_endpoints(&data).ok();

@@ -1,4 +1,4 @@
-//! Commands of IBM MQ that have no place here: what to do instead.
+//! IBM MQ commands that are not needed with this gateway. Each prints what to do instead.
 
 use std::ffi::OsString;
 
@@ -13,7 +13,7 @@ pub(in crate::cli) struct InsteadArgs {
     _arguments: Vec<OsString>,
 }
 
-/// A command of IBM MQ.
+/// An IBM MQ command that this gateway does not implement.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::cli) enum Instead {
     Crtmqm,

@@ -1,9 +1,9 @@
-//! Messages as lines: what amqsget prints.
+//! Formats messages as the JSON lines that `amqsget` prints.
 
 use mq_wire::{Mqmd, Persistence};
 use serde_json::{Value, json};
 
-/// A message as an object: what identifies and describes it, and its data.
+/// Returns a JSON object with a message's identifiers, main descriptor fields and data.
 pub(in crate::cli) fn as_json(md: &Mqmd, data: &[u8]) -> Value {
     let (payload, name) = match std::str::from_utf8(data) {
         Ok(text) => (text.to_owned(), "payload"),
@@ -23,7 +23,7 @@ pub(in crate::cli) fn as_json(md: &Mqmd, data: &[u8]) -> Value {
     object
 }
 
-/// RFC 4648 section 4.
+/// Encodes `bytes` as standard Base64 (RFC 4648, section 4).
 pub(in crate::cli) fn base64(bytes: &[u8]) -> String {
     base64::Engine::encode(&base64::prelude::BASE64_STANDARD, bytes)
 }

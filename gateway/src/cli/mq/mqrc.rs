@@ -1,4 +1,4 @@
-//! `mqrc`: what a reason code means.
+//! `mqrc`: explains an MQ reason code.
 
 use std::io::{self, Write};
 
@@ -87,7 +87,7 @@ fn find(text: &str) -> anyhow::Result<Reason> {
     })
 }
 
-/// Reasons of calls, and of commands.
+/// Strips the prefix from the name of an MQI (`MQRC_`) or command (`MQRCCF_`) reason code.
 fn unprefixed(name: &str) -> Option<&str> {
     name.strip_prefix("MQRC_").or_else(|| name.strip_prefix("MQRCCF_"))
 }

@@ -1,4 +1,4 @@
-//! `re-drive`: dead letters once more to where they should have gone.
+//! `re-drive`: retries dead letters at their original destinations.
 
 use anyhow::Context;
 use clap::Args;

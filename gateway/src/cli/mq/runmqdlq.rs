@@ -1,4 +1,5 @@
-//! `runmqdlq`: the dead-letter handler. It tries dead letters again, forwards or discards them, as a rules table says.
+//! `runmqdlq`: the dead-letter handler, which retries, forwards or discards dead letters according to a rules
+//! table.
 
 use std::io::{self, LineWriter};
 use std::path::PathBuf;
@@ -14,9 +15,9 @@ use crate::cli::block_on;
 use crate::dead_letters::{Settings, Table, Totals, work};
 use crate::telemetry::{self, Output};
 
-/// Letters are left that somebody should look at.
+/// The exit status when dead letters remain on the queue.
 const LEFT: u8 = 4;
-/// It did not begin, or did not get to its end.
+/// The exit status when the handler could not start or finish.
 const FAILED: u8 = 8;
 
 #[derive(Debug, Args)]
@@ -58,12 +59,14 @@ pub(in crate::cli) struct RunmqdlqArgs {
     connect: AdminConnectArgs,
 }
 
-/// The field of an MQTMC2 at this place; none: the text is none.
+/// Returns the field at the given byte range of an MQTMC2 trigger message, or `None` if `text` is not a
+/// trigger message.
 fn triggered(text: &str, place: std::ops::Range<usize>) -> Option<&str> {
     text.strip_prefix("TMC ").and_then(|_| text.get(place)).map(str::trim_end)
 }
 
-/// A queue's name, or the trigger message of a queue: so a trigger monitor can start the handler as it is.
+/// Parses a queue name or extracts it from a trigger message, so that a trigger monitor can start the handler
+/// directly.
 fn queue(text: &str) -> Result<QName, String> {
     QName::new(triggered(text, 8..56).unwrap_or(text)).map_err(|error| error.to_string())
 }
@@ -105,7 +108,7 @@ async fn handle(args: &RunmqdlqArgs, table: Table) -> anyhow::Result<Totals> {
     if args.dry_run {
         return work(connection, queue, settings, io::stdout()).await;
     }
-    // It may run for months, and must go on if nobody reads what it reports.
+    // The handler may run for months, so it must not block if its output is not being read.
     let output = Output::new(io::stdout());
     let totals = work(connection, queue, settings, LineWriter::new(output.writer())).await;
     output.close();

@@ -1,4 +1,5 @@
-//! `runmqsc`: commands of MQSC at a terminal or from a file, with the echo, the numbers and the closing lines that scripts know.
+//! `runmqsc`: runs MQSC commands from a terminal or a file, with the command echo, AMQ message numbers and
+//! closing summary that existing scripts expect.
 
 mod command_server;
 mod input;
@@ -26,9 +27,9 @@ use crate::report::{MqscAnswer, MqscRequest, RouteReport};
 use crate::service::Offline;
 use crate::settings::Config;
 
-/// Nothing could be done at all.
+/// The exit status when no commands could be run.
 const COULD_NOT_RUN: u8 = 20;
-/// Seconds that an answer of the command server is waited for when nobody says.
+/// The default timeout, in seconds, for a response from the command server.
 const WAIT_SECONDS: u32 = 30;
 
 #[derive(Debug, Args)]
@@ -71,15 +72,15 @@ pub(in crate::cli) struct RunmqscArgs {
     service: ServiceArgs,
 }
 
-/// Where commands are done.
+/// The queue manager on which commands are run.
 pub(in crate::cli) enum Target {
-    /// Nowhere: they are only read.
+    /// No queue manager: commands are only checked for syntax.
     Verify,
-    /// The service that runs, over its admin listener.
+    /// The running service, reached through its admin listener.
     Running(Box<ServiceArgs>),
-    /// A command server, over MQ.
+    /// A command server, reached over an MQ channel.
     CommandServer(Box<CommandServer>),
-    /// The queue manager of a directory whose service does not run.
+    /// The queue manager of a stopped service, opened directly from its data directory.
     Stopped(Box<Offline>),
 }
 
@@ -162,7 +163,7 @@ fn act_for_scripts(
 ) -> anyhow::Result<()> {
     for step in steps {
         let (command, outcome, text) = match step {
-            // Without an echo nothing else is printed.
+            // Echo is off in JSON mode, so the session prints only syntax errors.
             Step::Print(text) => (None, "syntax-error", text),
             Step::Do { command, text } => {
                 let mut answer = Vec::new();
@@ -193,14 +194,14 @@ impl RunmqscArgs {
     }
 }
 
-/// The queue manager that `dmpmqcfg` and the authority commands work on.
+/// The options that select the queue manager for `dmpmqcfg` and the authority commands.
 #[derive(Debug, Args)]
 pub(in crate::cli) struct TargetArgs {
     /// Expected queue manager name; the command fails if it differs [default: any]
     #[arg(short = 'm', value_name = "QMGR")]
     qmgr: Option<QMgrName>,
-    /// Connect as an MQ client and use the command server: see --connect or MQSERVER, or give a DEFINE CHANNEL
-    /// command for a CLNTCONN
+    /// Connect as an MQ client and use the command server: see --connect or MQSERVER, or give a DEFINE
+    /// CHANNEL command for a CLNTCONN
     #[arg(short = 'c', value_name = "CHANNEL", num_args = 0..=1, default_missing_value = "default")]
     client: Option<String>,
     /// Connect as an MQ client and route the commands to this remote queue manager
@@ -240,7 +241,8 @@ impl TargetArgs {
 }
 
 impl Target {
-    /// The service that has the directory, or the queue manager in it, opened by `offline`.
+    /// Selects the running service if an address was given or the data directory is in use. Otherwise opens
+    /// the stopped queue manager with `offline`.
     pub(in crate::cli) fn open(
         service: &ServiceArgs,
         offline: fn(Config) -> anyhow::Result<Offline>,
@@ -261,7 +263,7 @@ impl Target {
         Ok(Self::Stopped(Box::new(offline)))
     }
 
-    /// The name of the queue manager, if that is the one that is wanted.
+    /// Returns the queue manager's name. Fails if an expected name is given and differs.
     pub(in crate::cli) fn queue_manager(&mut self, wanted: Option<QMgrName>) -> anyhow::Result<String> {
         if matches!(self, Self::Verify) {
             return Ok(wanted
@@ -279,7 +281,7 @@ impl Target {
         Ok(name)
     }
 
-    /// Definitions as commands.
+    /// Returns the definitions of the objects that match `kind` and `name`, as MQSC commands.
     pub(in crate::cli) fn definitions(&mut self, kind: &str, name: &str) -> anyhow::Result<String> {
         match self {
             Self::Verify => Ok(String::new()),
@@ -303,7 +305,7 @@ impl Target {
         }
     }
 
-    /// Where a message would go.
+    /// Explains how a message for `queue` at `q_mgr` would be routed.
     pub(in crate::cli) fn route(
         &self,
         registry: &Registry,
@@ -311,7 +313,7 @@ impl Target {
         q_mgr: &str,
     ) -> anyhow::Result<RouteReport> {
         match self {
-            // Neither is ever asked.
+            // `route` is never called for these targets.
             Self::Verify | Self::CommandServer(_) => Ok(RouteReport::default()),
             Self::Running(service) => {
                 let path = format!("/route?queue={}&q_mgr={}", path_part(queue), path_part(q_mgr));
@@ -321,7 +323,7 @@ impl Target {
         }
     }
 
-    /// Has a command done, and prints what runmqsc prints of it. Says whether it failed.
+    /// Runs one command and writes its runmqsc output to `out`. Returns `true` if the command failed.
     pub(in crate::cli) fn run(&mut self, command: &str, out: &mut dyn Write) -> anyhow::Result<bool> {
         let mut request = MqscRequest::from(command);
         loop {

@@ -1,5 +1,5 @@
-//! `runmqtrm`: the trigger monitor. It waits on an initiation queue and starts the program that each trigger message names.
-//! It is a client like any other, of this queue manager or of IBM's.
+//! `runmqtrm`: the trigger monitor, which waits on an initiation queue and starts the program named in each
+//! trigger message. It is an ordinary MQ client, so it also works with IBM MQ.
 
 mod monitor;
 mod program;
@@ -24,12 +24,12 @@ use crate::remote::{Backoff, is_shutdown};
 use crate::settings::Log;
 use crate::{clock, telemetry};
 
-/// An error ended it.
+/// The exit status when the monitor was stopped by an error.
 const INTERRUPTED: u8 = 10;
-/// It did not begin.
+/// The exit status when the monitor could not start.
 const COULD_NOT_START: u8 = 20;
 
-/// A connection that lived so long was a good one: the waits for the next one begin anew.
+/// The time after which a connection counts as stable, which resets the reconnect backoff.
 const GOOD_CONNECTION: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Args)]
@@ -74,7 +74,8 @@ pub(in crate::cli) fn run(args: &RunmqtrmArgs) -> ExitCode {
     })
 }
 
-/// Serves one connection after the other, until it is to end.
+/// Runs the monitor, reconnecting as needed, until a signal, a queue manager shutdown or a fatal error stops
+/// it.
 async fn serve(args: &RunmqtrmArgs) -> anyhow::Result<ExitCode> {
     let ClientArgs { channel, tls } = &args.connect;
     let destination =
@@ -119,7 +120,8 @@ async fn serve(args: &RunmqtrmArgs) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// Whether the queue manager ends in order: then the monitor does too, and whoever starts the one starts the other.
+/// Returns `true`, and logs it, if the queue manager is shutting down in an orderly way. The monitor then
+/// exits too, and is expected to be restarted along with the queue manager.
 fn ends(error: &ClientError) -> bool {
     let ends = is_shutdown(error.reason());
     if ends {
@@ -128,7 +130,7 @@ fn ends(error: &ClientError) -> bool {
     ends
 }
 
-/// Cancelled by SIGTERM and SIGINT.
+/// Returns a token that is cancelled on SIGTERM or SIGINT.
 fn stop_by_signal() -> anyhow::Result<CancellationToken> {
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?;

@@ -1,4 +1,4 @@
-//! Checks TCP, TLS, the channel and the login one by one, so that a failure names its layer.
+//! Checks TCP, TLS, the channel and the login separately, so that a failure identifies its layer.
 
 use mq_client::{ClientError, ConnectOptions, Connection, TlsOptions, Transport};
 use mq_wire::Reason;
@@ -10,7 +10,7 @@ use super::{Outcome, Preflight};
 use crate::remote::{Endpoint, Link};
 
 impl Preflight<'_> {
-    /// Opens a socket. `silence` is the outcome if nothing answers.
+    /// Opens a TCP connection to `endpoint`, and reports the given outcome if it is unreachable.
     pub(super) async fn reach(&mut self, endpoint: &Endpoint, silence: Outcome) -> Option<TcpStream> {
         let (ConnectOptions { host, port, connect_timeout, .. }, _) = self.settings.connect_options(endpoint);
         let connected =
@@ -18,7 +18,7 @@ impl Preflight<'_> {
         match connected.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             Ok(socket) => {
                 self.ok("TCP", format!("connected to {endpoint}"));
-                // Without it the checks are slower, but they work.
+                // Ignore a failure, because it only makes the checks slower.
                 let _ = socket.set_nodelay(true);
                 Some(socket)
             }
@@ -43,7 +43,7 @@ impl Preflight<'_> {
         let mut connected = Connection::over(stream, &options).await;
         let is_ascii = options.password.as_ref().is_none_or(|password| password.as_bytes().is_ascii());
         if !is_ascii && connected.as_ref().is_err_and(|error| error.reason() == Reason::NOT_AUTHORIZED) {
-            // A source tries such a password in a second encoding.
+            // A source retries a non-ASCII password in a second encoding, so do the same here.
             connected = Connection::connect_with(&options, tls.as_ref()).await;
         }
         let connection = connected.inspect_err(|error| self.refused(endpoint, error)).ok()?;

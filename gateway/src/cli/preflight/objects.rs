@@ -1,6 +1,6 @@
 //! Checks the queues, permissions and limits that a source and its outbox need.
 //!
-//! Queues are only opened and inquired. The one message that is put goes to the sync queue, and is backed out.
+//! Queues are only opened and inquired on. Test messages are put only to the sync queue, and are backed out.
 
 use mq_client::ClientError;
 use mq_wire::{
@@ -13,16 +13,16 @@ use crate::cli::init::ibm_mq::{application_queues, define_sync_queue};
 use crate::remote::{Endpoint, Link};
 use crate::settings::MessageContext;
 
-/// MQUS_TRANSMISSION.
+/// The MQUS_TRANSMISSION queue usage.
 const USAGE_TRANSMISSION: i32 = 1;
-/// The put and the get of the sync message count against MAXUMSGS.
+/// The number of sync message operations (one put and one get) that count against MAXUMSGS.
 const SYNC_MESSAGES: u32 = 2;
 /// IBM's default MAXDEPTH, which an outage of the gateway soon exceeds.
 const SHALLOW_DEPTH: i32 = 5000;
-/// No sync message has this CorrelId.
+/// The CorrelId of test messages, which no sync message has.
 const PROBE: CorrelId = CorrelId(*b"MQE.PREFLIGHT.PROBE.....");
 
-/// The connection is gone, so no further check can run.
+/// The result of a check step. An error means that the connection is unusable, so no further checks can run.
 type Checked = Result<(), ClientError>;
 
 impl Preflight<'_> {
@@ -157,7 +157,7 @@ impl Preflight<'_> {
         Ok(())
     }
 
-    /// Checks the queues that `may_put` names exactly.
+    /// Checks the queues that `may_put` lists by exact name.
     async fn destinations(&mut self, link: &mut Link) -> Checked {
         let mut options = OpenOptions::OUTPUT;
         options.set(OpenOptions::SET_IDENTITY_CONTEXT, self.settings.context == MessageContext::SetIdentity);
@@ -171,7 +171,8 @@ impl Preflight<'_> {
             };
             let (outcome, detail, fix) = match try_open(link, named(queue), options).await? {
                 Ok(()) => (Outcome::Ok, "can be opened".to_owned(), String::new()),
-                // may_put also covers the embedded queue manager, other sources and other devices.
+                // Only warn, because `may_put` also covers the embedded queue manager, other sources and
+                // other devices.
                 Err(error) if error.reason() == Reason::UNKNOWN_OBJECT_NAME => (
                     Outcome::Warning,
                     error.to_string(),
@@ -206,7 +207,8 @@ impl Preflight<'_> {
         let handle = link.connection.open(named(queue), options).await?.handle;
         let probed = refusal(self.probe(link, handle).await)?;
         if !link.connection.is_usable() {
-            // The pipelined gets ended the channel, which is reported, and backs the test messages out.
+            // The pipelined gets broke the channel. That was already reported, and it backs out the test
+            // messages.
             return Ok(());
         }
         link.connection.back().await?;
@@ -226,7 +228,8 @@ impl Preflight<'_> {
         Ok(())
     }
 
-    /// Puts and gets under syncpoint with each kind of call that the source is configured to use. The caller backs out.
+    /// Puts and gets test messages under syncpoint with each kind of call that the source is configured to
+    /// use. The caller must back them out.
     async fn probe(&mut self, link: &mut Link, handle: i32) -> Checked {
         let connection = &mut link.connection;
         let md = Mqmd { persistence: Persistence::PERSISTENT, correl_id: PROBE, ..Mqmd::default() };
@@ -262,7 +265,8 @@ impl Preflight<'_> {
         Ok(())
     }
 
-    /// Reports whether an object can be opened, with `define` as the fix if it is missing and `grant` if it is forbidden.
+    /// Reports whether an object can be opened, with `define` as the fix if it is missing and `grant` if it
+    /// is forbidden.
     async fn can_open(
         &mut self,
         link: &mut Link,
@@ -288,7 +292,7 @@ impl Preflight<'_> {
         Ok(false)
     }
 
-    /// Reports a check as passed if `holds`, and otherwise with this outcome and its fix.
+    /// Reports a check as passed if `holds` is true, or else with the outcome `otherwise` and the fix.
     fn expect(
         &mut self,
         holds: bool,
@@ -305,7 +309,7 @@ fn named(queue: QName) -> Mqod {
     Mqod { object_name: ObjectName::from(queue), ..Mqod::default() }
 }
 
-/// Separates a refused call, which is the inner error, from a broken connection.
+/// Splits an error into a refused call (the inner error) and a broken connection (the outer error).
 fn refusal<T>(outcome: Result<T, ClientError>) -> Result<Result<T, ClientError>, ClientError> {
     match outcome {
         Err(error) if error.is_broken() => Err(error),
@@ -313,7 +317,7 @@ fn refusal<T>(outcome: Result<T, ClientError>) -> Result<Result<T, ClientError>,
     }
 }
 
-/// Opens an object and closes it again. The inner error is a refusal.
+/// Opens an object and closes it again. The inner error means that the queue manager refused the open.
 async fn try_open(link: &mut Link, od: Mqod, options: OpenOptions) -> Result<Checked, ClientError> {
     match refusal(link.connection.open(od, options).await)? {
         Ok(opened) => link.connection.close(opened.handle, CloseOptions::empty()).await.map(|_| Ok(())),
@@ -321,7 +325,7 @@ async fn try_open(link: &mut Link, od: Mqod, options: OpenOptions) -> Result<Che
     }
 }
 
-/// Returns integer attributes. One that does not apply to the object is negative.
+/// Inquires on an object's integer attributes. An attribute that does not apply to the object is negative.
 async fn inquire<const N: usize>(
     link: &mut Link,
     od: Mqod,

@@ -1,4 +1,5 @@
-//! Records the segments of a connection as text, after decryption. Segments that can carry credentials are named but not shown.
+//! Records the segments of a connection as text, after decryption. Segments that can carry credentials are
+//! named but not shown.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -16,12 +17,12 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use crate::clock;
 
 const SEGMENT_BYTES_MAX: usize = 32_766;
-/// Bytes shown of a reply that is not MQ: enough to recognise HTTP or TLS.
+/// The number of bytes shown of a response that is not MQ, enough to recognize HTTP or TLS.
 const FOREIGN_BYTES_MAX: usize = 16;
 const LINE_BYTES: usize = 32;
 const WITHHELD: [SegmentType; 3] = [SegmentType::USERID, SegmentType::CONAUTH_INFO, SegmentType::SECURITY];
 
-/// A trace file, or the error that ended its writing. Clones share it.
+/// A shared handle to the trace file, or to the error that stopped it from being written.
 #[derive(Debug, Clone)]
 pub(super) struct Trace {
     file: Arc<Mutex<io::Result<File>>>,
@@ -44,7 +45,7 @@ impl Trace {
         self.write(&text.lines().map(|line| format!("# {line}\n")).collect::<String>());
     }
 
-    /// Returns a stream that passes everything on and records it.
+    /// Wraps `stream` so that all traffic is recorded.
     pub(super) fn record(&self, stream: Box<dyn Transport>) -> impl Transport + use<> {
         let side = |direction| Side { trace: self.clone(), direction, pending: Some(Vec::new()) };
         Recorded { stream, sent: side("sent"), received: side("received") }
@@ -69,7 +70,7 @@ impl Trace {
 struct Side {
     trace: Trace,
     direction: &'static str,
-    /// The start of the next segment, or `None` once the stream has turned out not to be MQ.
+    /// The buffered start of the next segment, or `None` once the stream is known not to be MQ.
     pending: Option<Vec<u8>>,
 }
 
@@ -90,7 +91,7 @@ impl Side {
             };
             let name = header.segment_type.name().unwrap_or("an unknown segment");
             if WITHHELD.contains(&header.segment_type) {
-                // Even the length would tell that of the password.
+                // Withhold the length too, because it would reveal the length of the password.
                 self.show(&format!("{name} (withheld)"), &[]);
             } else {
                 self.show(name, &pending[..length]);

@@ -1,4 +1,5 @@
-//! `store backup`: copies a stopped store or asks the running service to, and keeps generations of the result.
+//! `store backup`: copies a stopped store, or has the running service make the copy, and keeps older backups
+//! as generations.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -42,7 +43,7 @@ pub(super) fn run(args: &BackupArgs) -> anyhow::Result<()> {
     let StoreOrService { data, admin, tls } = &args.source;
     let service = ServiceArgs::of(admin.as_deref(), &data.place, tls);
     let directory = service.data()?;
-    // The service has another working directory.
+    // Use an absolute path, because the service has a different working directory.
     let to = std::path::absolute(&args.to).context("TO is not a valid path")?;
     let request = BackupRequest { to, incremental: args.incremental || args.retention.is_given() };
     anyhow::ensure!(
@@ -63,7 +64,7 @@ pub(super) fn run(args: &BackupArgs) -> anyhow::Result<()> {
             surplus.iter().map(|path| format!("{path} would be deleted")),
         ));
     }
-    // The service's next incremental backup must be able to update this one.
+    // Create files as the service's user, so that its next incremental backup can update this one.
     owner::adopt(&directory, &[]);
     let stopped = || {
         // A running service makes this check itself.

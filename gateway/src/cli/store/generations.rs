@@ -1,4 +1,5 @@
-//! The generations of a backup: linked copies in its `generations` directory, each named after its time.
+//! Manages backup generations: hard-linked copies in the backup's `generations` directory, each named after
+//! its timestamp.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -13,10 +14,11 @@ use store::tools;
 use crate::report::human;
 
 const DIRECTORY: &str = "generations";
-/// A UTC time that sorts as text, and has no colon for file systems that refuse one.
+/// The format of a generation's name: a UTC time that sorts as text, without colons because some file systems
+/// reject them.
 const NAME_FORMAT: &str = "%Y-%m-%dT%H%M%S%.3fZ";
 
-/// Which generations are kept.
+/// The options that select which backup generations are kept.
 #[derive(Debug, Args)]
 pub(super) struct Retention {
     /// Keep the last N backups in TO/generations, where they share unchanged files; implies --incremental
@@ -32,7 +34,8 @@ impl Retention {
         self.keep.or(self.keep_days).is_some()
     }
 
-    /// Adds the backup that was just made as a generation, and then deletes the surplus. Returns what [`Self::plan`] does.
+    /// Adds the backup that was just made as a generation, then deletes the surplus ones. Returns the same
+    /// lists as [`Self::plan`].
     pub(super) fn apply(&self, backup: &Path, time_ms: u64) -> anyhow::Result<(Vec<String>, Vec<String>)> {
         tools::link_backup(backup, &path_of(backup, utc(time_ms)?))?;
         let (kept, surplus) = self.plan(backup, time_ms)?;
@@ -42,7 +45,8 @@ impl Retention {
         Ok((kept, surplus))
     }
 
-    /// Returns the generations that a backup at this time keeps and those that it deletes, each with the newest first.
+    /// Returns the generations that a backup at `time_ms` would keep and those that it would delete, each
+    /// sorted newest first.
     pub(super) fn plan(&self, backup: &Path, time_ms: u64) -> anyhow::Result<(Vec<String>, Vec<String>)> {
         let (new, mut all) = (utc(time_ms)?, times_in(backup)?);
         let finished = all.iter().copied().filter(|time| path_of(backup, *time).join("manifest").exists());
@@ -54,7 +58,8 @@ impl Retention {
         Ok((paths(kept), paths(all)))
     }
 
-    /// Returns the generations to keep. Those dated after `new` come from a wrong clock, so they displace no others.
+    /// Returns the generations to keep. Any dated after `new` come from an incorrect clock, so they are kept
+    /// without counting against the limits.
     fn select(&self, finished: BTreeSet<DateTime>, new: DateTime) -> BTreeSet<DateTime> {
         let newest_first = finished.range(..=new).rev().copied();
         let mut daily: Vec<_> = newest_first.clone().collect();
@@ -65,20 +70,20 @@ impl Retention {
     }
 }
 
-/// Returns whether a path is that of a generation.
+/// Returns `true` if `path` names a generation of a backup.
 pub(super) fn is_generation(path: &Path) -> bool {
     let backup = path.parent().and_then(Path::parent);
     backup.zip(time_of(path)).is_some_and(|(backup, time)| path_of(backup, time) == path)
 }
 
-/// Returns the time of the newest generation of the same backup.
+/// Returns the time of the newest generation of the backup that `generation` belongs to.
 pub(super) fn newest_beside(generation: &Path) -> Option<Timestamp> {
     let generation = generation.canonicalize().ok()?;
     let backup = generation.parent().filter(|parent| parent.ends_with(DIRECTORY))?.parent()?;
     Offset::UTC.to_timestamp(times_in(backup).ok()?.pop_last()?).ok()
 }
 
-/// Returns the times of a backup's generations. One that was renamed is the operator's, and is left out.
+/// Returns the times of a backup's generations. A generation that the operator has renamed is ignored.
 fn times_in(backup: &Path) -> anyhow::Result<BTreeSet<DateTime>> {
     let root = backup.join(DIRECTORY);
     let mut times = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! One line on standard error that says how far a long command is, where a person looks at it.
+//! Shows a one-line progress indicator for long commands when standard error is a terminal.
 
 use std::io::{IsTerminal, Write, stderr};
 use std::sync::mpsc::{RecvTimeoutError, channel};
@@ -8,15 +8,16 @@ use store::tools::{Progress, progress};
 
 use crate::cli::table::bytes;
 
-/// A line that changes more often cannot be read, and a command that is done before needs none.
+/// The refresh interval. Faster updates would be unreadable, and a command that finishes sooner needs no
+/// indicator.
 const EVERY: Duration = Duration::from_millis(250);
 
-/// Does the work, which is called so.
+/// Runs `work`, showing its progress under the label `what` if standard error is a terminal.
 pub(super) fn shown<T>(what: &str, work: impl FnOnce() -> T) -> T {
     if stderr().is_terminal() { beside(what, &mut stderr(), work) } else { work() }
 }
 
-/// The same, and writes the line beside. Nothing is left of it at the end.
+/// Runs `work` while another thread writes the progress line to `out`. Erases the line at the end.
 fn beside<T>(what: &str, out: &mut (impl Write + Send), work: impl FnOnce() -> T) -> T {
     let (done, wait) = channel::<()>();
     std::thread::scope(|scope| {
@@ -24,7 +25,7 @@ fn beside<T>(what: &str, out: &mut (impl Write + Send), work: impl FnOnce() -> T
             let mut lines = 0_u32;
             while wait.recv_timeout(EVERY) == Err(RecvTimeoutError::Timeout) {
                 lines = lines.saturating_add(1);
-                // Who cannot be told is not told.
+                // Progress output is best effort.
                 let _ = write!(out, "\r{}\x1b[K", line(what, &progress(), EVERY * lines));
                 let _ = out.flush();
             }
@@ -34,7 +35,7 @@ fn beside<T>(what: &str, out: &mut (impl Write + Send), work: impl FnOnce() -> T
             }
         });
         let result = work();
-        // The thread sees the end, also when the work panics.
+        // Dropping the sender stops the thread, which also happens if `work` panics.
         drop(done);
         result
     })
@@ -65,7 +66,7 @@ mod tests {
         check(3 << 20, 512, 61_000, "restore: 61 s, 3.0 MiB read, 512 B written");
     }
 
-    /// Gives on what is written.
+    /// A writer that forwards everything written to a channel.
     struct Told(std::sync::mpsc::Sender<Vec<u8>>);
 
     impl Write for Told {

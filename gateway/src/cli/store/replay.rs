@@ -1,4 +1,5 @@
-//! `store replay`: applies to a restored store the revocations that the old audit trail has after the backup.
+//! `store replay`: reapplies to a restored store the revocations that the old audit trail recorded after the
+//! backup.
 
 use serde_json::json;
 use store::tools;
@@ -12,7 +13,8 @@ use crate::report::Operation;
 
 const AT_STARTUP: &str = "at the next startup, before connections are accepted";
 
-/// Applies the plan unless this is a dry run, and returns sentences about what is done and what is left to do.
+/// Applies the plan unless this is a dry run. Returns report lines that describe what was done and what
+/// remains to be done.
 pub(super) fn apply(
     plan: &mut Plan,
     place: &Place,
@@ -47,7 +49,7 @@ pub(super) fn apply(
     Ok(sentences(plan, when))
 }
 
-/// Returns what [`apply`] would for a stopped store.
+/// Returns the report lines that [`apply`] would return for a stopped store.
 pub(super) fn predict(plan: &Plan) -> Vec<String> {
     sentences(plan, AT_STARTUP)
 }

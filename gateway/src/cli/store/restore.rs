@@ -1,4 +1,4 @@
-//! `store restore`: makes a data directory from a backup, and replays the old audit trail onto it.
+//! `store restore`: creates a data directory from a backup, and replays the old audit trail onto it.
 
 use std::path::{Path, PathBuf};
 
@@ -22,8 +22,8 @@ pub(super) struct RestoreArgs {
     /// Backup directory, or one of its generations
     #[arg(value_name = "FROM")]
     from: PathBuf,
-    /// Also replay the revocations and pauses made after the backup, from the audit trail in this old data directory or
-    /// file
+    /// Also replay the revocations and pauses made after the backup, from the audit trail in this old data
+    /// directory or file
     #[arg(long, value_name = "OLD")]
     replay: Option<PathBuf>,
     /// Verify the backup and report the outcome, without writing anything
@@ -35,7 +35,7 @@ pub(super) struct RestoreArgs {
 
 pub(super) fn run(RestoreArgs { from, replay: old, dry_run, data }: &RestoreArgs) -> anyhow::Result<()> {
     let (old, place) = (old.as_deref(), &data.place);
-    // First, so that a wrong path leaves nothing half done.
+    // Read the trail first, so that an invalid path does not leave a partial restore.
     let history = old.map(History::read).transpose()?;
     let directory = place.directory()?;
     let related: Vec<_> = old.into_iter().filter(|old| old.is_dir()).chain([from.as_path()]).collect();
@@ -60,7 +60,7 @@ pub(super) fn run(RestoreArgs { from, replay: old, dry_run, data }: &RestoreArgs
         let mut plan = history.since(since);
         let mut sentences = match dry_run {
             true => replay::predict(&plan),
-            // No service is running on a new store.
+            // No TLS options are needed, because no service is running on a new store.
             false => replay::apply(&mut plan, place, &TlsArgs::default(), false).with_context(unfinished)?,
         };
         sentences.insert(0, history.describe(since));
@@ -76,7 +76,8 @@ pub(super) fn run(RestoreArgs { from, replay: old, dry_run, data }: &RestoreArgs
     Ok(copy.print(data.json)?)
 }
 
-/// Gives the new directory its audit trail, and records its backup as the last one: later ones hold another history.
+/// Sets up the new directory's audit trail and records the restored backup as the last one, because any later
+/// backups belong to a different history.
 fn record(directory: &Path, from: &Path, time_ms: u64, history: Option<&History>) -> anyhow::Result<()> {
     let from = std::path::absolute(from)?.display().to_string();
     history.map_or(Ok(()), |history| history.continue_in(directory))?;

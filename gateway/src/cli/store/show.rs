@@ -1,4 +1,4 @@
-//! The reports of `store`, for people and for scripts.
+//! Formats the reports of the `store` commands as text and as JSON.
 
 use std::fmt::Write;
 
@@ -9,10 +9,10 @@ use store::{Id, OwnerId, SegmentStat};
 use crate::cli::table::{bytes, table, time};
 use crate::report::{BackupReport, IndexReport, RECORD_KINDS, StoreReport};
 
-/// More of a kind are in the JSON only.
+/// The maximum number of list items shown in text output. JSON output has all of them.
 const SHOWN_MAX: usize = 20;
 
-/// Adds a line. A String takes everything that is written to it.
+/// Appends a formatted line to a `String`, which cannot fail.
 macro_rules! line {
     ($out:expr, $($text:tt)*) => {{ let _ = writeln!($out, $($text)*); }};
 }
@@ -44,7 +44,7 @@ pub(super) fn check(report: &CheckReport) -> String {
     out
 }
 
-/// The first few of a list.
+/// Joins up to `SHOWN_MAX` values with commas, followed by the number omitted.
 pub(super) fn some(values: &[impl ToString]) -> String {
     let shown: Vec<String> = values.iter().take(SHOWN_MAX).map(ToString::to_string).collect();
     let more = values.len().saturating_sub(SHOWN_MAX);
@@ -114,7 +114,7 @@ pub(super) fn stopped(stat: &StoppedStat, index: Option<&IndexReport>) -> String
     out
 }
 
-/// The same of a running service.
+/// Formats the statistics of a running service's store.
 pub(super) fn running(report: &StoreReport, index: Option<&IndexReport>) -> String {
     let mut out = String::new();
     line!(out, "store        {} (running, start number {})", report.directory, report.start);

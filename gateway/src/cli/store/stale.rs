@@ -1,4 +1,5 @@
-//! Warns if a restore was given a backup or an audit trail that is out of date, or that belongs to another gateway.
+//! Warns if a restore was given a backup or an audit trail that is out of date, or that belongs to another
+//! gateway.
 
 use std::path::Path;
 
@@ -12,12 +13,14 @@ use crate::clock;
 use crate::core::Identity;
 use crate::report::human;
 
-/// The age from which a backup is called stale.
+/// The age above which a backup is reported as stale.
 const BACKUP_AGE_MAX: SignedDuration = SignedDuration::from_hours(24);
-/// The same for a trail. Hourly backups keep that of a running gateway younger.
+/// The age above which an audit trail is reported as stale. Hourly backups keep a running gateway's trail
+/// more recent than this.
 const TRAIL_AGE_MAX: SignedDuration = SignedDuration::from_hours(2);
 
-/// Returns the warnings about the backup in `from`, which was made at `made`, and about the trail that is replayed onto it.
+/// Returns warnings about the backup in `from`, created at `made`, and about the audit trail that is replayed
+/// onto it.
 pub(super) fn of_restore(
     from: &Path,
     made: Timestamp,
@@ -69,7 +72,7 @@ pub(super) fn of_restore(
     warnings
 }
 
-/// Returns the reasons to believe that the trail in `old` lacks operations from `since` on.
+/// Returns warnings if the audit trail in `old` may be missing operations after `since`.
 pub(super) fn of_trail(old: &Path, history: &History, since: Timestamp) -> Vec<String> {
     const REMEDY: &str = "later revocations are missing if the gateway ran on, so replay its current trail with `store replay`";
     let (mut warnings, shown) = (Vec::new(), old.display());
@@ -79,7 +82,7 @@ pub(super) fn of_trail(old: &Path, history: &History, since: Timestamp) -> Vec<S
     } else if now().duration_since(end) > TRAIL_AGE_MAX {
         warnings.push(format!("the audit trail in {shown} ends at {end:.0}, over two hours ago; {REMEDY}"));
     }
-    // `mv` puts a directory inside its target if that exists.
+    // Look for a nested data directory, because `mv` moves a directory into its target if the target exists.
     let inside = std::fs::read_dir(old).into_iter().flatten().flatten().map(|entry| entry.path());
     warnings.extend(inside.filter(|path| tools::is_data_directory(path)).map(|path| {
         format!(
@@ -94,7 +97,8 @@ fn end_of(old: &Path, history: &History) -> Timestamp {
     last_use(old).map_or(history.span.1, |used| used.max(history.span.1))
 }
 
-/// Returns when a service last used a data directory. A trail has no lines for a time without operations.
+/// Returns the time at which a service last used a data directory. The audit trail cannot show this, because
+/// it has no entries for periods without operations.
 fn last_use(directory: &Path) -> Option<Timestamp> {
     if tools::is_in_use(directory).ok()? {
         return Some(now());

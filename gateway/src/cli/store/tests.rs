@@ -1,4 +1,4 @@
-//! The command line of `store`, and what it does to a directory.
+//! Tests of the `store` commands' argument parsing and their effects on a data directory.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use store::{Journal, OpenOptions, Position, Store, Watch};
 use super::*;
 use crate::cli::{Cli, Command, PROGRAM};
 
-/// Does what the command line says; its words have no spaces.
+/// Runs a `store` command line. Arguments are split at spaces.
 fn command(line: &str) -> anyhow::Result<()> {
     let cli = Cli::try_parse_from(std::iter::once(PROGRAM).chain(line.split(' ')))?;
     match cli.command {
@@ -53,7 +53,8 @@ fn from_a_store_to_a_backup_and_back() {
     let path = |name: &str| folder.path().join(name).display().to_string();
     let (data, backup, again, saved) = (path("data"), path("backup"), path("again"), path("saved"));
     let journal = open(Path::new(&data));
-    // Nothing answers at that address, so what is asked of the service fails and says so.
+    // The store is open but no service is listening, so commands that need a stopped store or a service must
+    // fail with a clear error.
     let part = format!("store check --data {data}");
     let error = format!("{:#}", command(&part).unwrap_err());
     assert!(error.contains("requires a stopped service") && error.contains("in use"), "{error}");

@@ -1,4 +1,4 @@
-//! `devices list`.
+//! `devices list`: lists devices, with filtering and sorting.
 
 use clap::Args;
 use jiff::{Span, SpanRelativeTo};
@@ -31,8 +31,8 @@ pub(super) struct ListArgs {
     /// Show only devices with a message at least this old, such as 90s, 12h or 7d
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     older_than: Option<u64>,
-    /// Show only devices not seen for this long, counted from their enrolment if they have never connected; excludes
-    /// moving and moved devices
+    /// Show only devices not seen for this long, counted from their enrolment if they have never connected;
+    /// excludes moving and moved devices
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     unseen_for: Option<u64>,
     /// Show only devices that have never connected

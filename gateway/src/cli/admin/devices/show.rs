@@ -1,4 +1,4 @@
-//! `devices show`.
+//! `devices show`: shows a device and explains why it is not receiving messages.
 
 use super::Named;
 use super::list::{last_seen, state};
@@ -10,7 +10,8 @@ use crate::report::{DeviceDiagnosis, DeviceIdentity};
 pub(super) fn run(Named { device, output }: &Named) -> anyhow::Result<()> {
     let output = ReportArgs { service: output.service.clone(), json: output.json };
     let path = format!("/devices/{}", path_part(device));
-    // An older service lacks the route, and the main request reports any other error.
+    // Ignore errors, because an older service lacks this route and the main request reports any other
+    // failure.
     let identity = output.service.get_json(&format!("{path}/identity")).and_then(|json| parse(&json)).ok();
     output.print(&path, |diagnosis| layout(diagnosis, identity))
 }

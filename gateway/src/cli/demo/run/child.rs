@@ -1,4 +1,4 @@
-//! The service as a process that can be killed and started again.
+//! Runs the demo's service as a child process that can be killed and restarted.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -12,9 +12,9 @@ use tokio::process::{Child, Command};
 use crate::cli::http::ServiceArgs;
 use crate::report::{HealthReport, Operation};
 
-/// From the start to `ready`, at most.
+/// The maximum time from starting the service until it prints `ready`.
 const READY_WITHIN: Duration = Duration::from_secs(30);
-/// From SIGTERM to the end, at most.
+/// The maximum time from SIGTERM until the service exits.
 const END_WITHIN: Duration = Duration::from_secs(20);
 
 const LISTENERS: [&str; 5] = ["mq", "devices", "mqtt", "http", "admin"];
@@ -24,9 +24,9 @@ const LISTENERS: [&str; 5] = ["mq", "devices", "mqtt", "http", "admin"];
 pub(super) struct Service {
     child: Child,
     directory: PathBuf,
-    /// Where MQ clients connect.
+    /// The address of the MQ listener.
     pub(super) mq: String,
-    /// Where devices connect.
+    /// The address of the native device listener.
     pub(super) devices: String,
     pub(super) mqtt: String,
     pub(super) http: String,
@@ -34,31 +34,31 @@ pub(super) struct Service {
 }
 
 impl Service {
-    /// Starts one on free ports.
+    /// Starts a service on free ports.
     pub(super) async fn start(directory: &Path) -> anyhow::Result<Self> {
         Self::spawn(directory.to_owned(), LISTENERS.map(|_| "127.0.0.1:0".to_owned())).await
     }
 
-    /// Kills it, as the kernel does; its process number.
+    /// Kills the service with SIGKILL and returns its process id.
     pub(super) fn kill(&mut self) -> anyhow::Result<u32> {
         let number = self.child.id().context("the service exited unexpectedly")?;
         self.child.start_kill().context("cannot kill the service")?;
         Ok(number)
     }
 
-    /// Starts a killed one again, on the same ports and data.
+    /// Restarts a killed service with the same ports and data directory.
     pub(super) async fn restart(mut self) -> anyhow::Result<Self> {
         self.child.wait().await.context("cannot wait for the service")?;
         Self::spawn(self.directory, [self.mq, self.devices, self.mqtt, self.http, self.admin]).await
     }
 
-    /// How an application connects to it.
+    /// Returns the options with which an MQ application connects to the service.
     pub(super) fn connect_options(&self) -> anyhow::Result<mq_client::ConnectOptions> {
         let host_port = self.mq.replace(':', "(") + ")";
         Ok(mq_client::ConnectOptions::parse(&format!("DEV.APP.SVRCONN/TCP/{host_port}"))?)
     }
 
-    /// Gets a route of the admin API.
+    /// Sends a GET request to the admin API and parses the response.
     pub(super) async fn get<T: serde::de::DeserializeOwned>(&self, route: String) -> anyhow::Result<T> {
         let service = ServiceArgs::at(self.admin.clone(), &data(&self.directory));
         Ok(serde_json::from_str(&tokio::task::spawn_blocking(move || service.get_json(&route)).await??)?)
@@ -83,9 +83,9 @@ impl Service {
         data(&self.directory)
     }
 
-    /// Stops it in order.
+    /// Shuts the service down gracefully.
     pub(super) async fn stop(mut self) -> anyhow::Result<()> {
-        // The only way to send SIGTERM without unsafe code of ours is a library that has it.
+        // Use rustix, because sending SIGTERM directly would require unsafe code.
         if let Some(pid) = self.child.id().and_then(|id| rustix::process::Pid::from_raw(id.cast_signed())) {
             rustix::process::kill_process(pid, rustix::process::Signal::TERM)?;
         }
@@ -104,7 +104,7 @@ impl Service {
             .arg("--data")
             .arg(data(&directory))
             .args(LISTENERS.iter().zip(addresses).map(|(name, address)| format!("--listen-{name}={address}")))
-            // A configuration file that lies around is not the demo's.
+            // Avoid picking up a configuration file from the user's working directory.
             .current_dir(&directory)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())

@@ -29,7 +29,7 @@ pattern = "PUMP*"
 "#;
 const REPLY_QUEUE: &str = "DEV.QUEUE.1";
 const PUT_INTERVAL: Duration = Duration::from_millis(25);
-/// A device disconnects after this long without a message.
+/// The time without a message after which a device disconnects.
 const IDLE: Duration = Duration::from_secs(3);
 
 /// Runs until SIGINT or SIGTERM.
@@ -73,7 +73,8 @@ fn name(number: u32) -> String {
     format!("{}{:04}", if number.is_multiple_of(4) { "PUMP" } else { "SHOP" }, number + 1)
 }
 
-/// A paused device, dead letters whose cause has gone, and messages for an unknown device.
+/// Creates problems to find in the console: a paused device, dead letters whose cause has been fixed, and
+/// messages for an unknown device.
 async fn plant_faults(service: &Service, application: &mut Connection) -> anyhow::Result<()> {
     let (paused, refusing) = (name(6), name(2));
     service.operate(Operation::AddDevice { device: paused.clone() }).await?;
@@ -103,11 +104,12 @@ async fn put_order(application: &mut Connection, device: &str, order: u32) -> an
     Ok(())
 }
 
-/// Puts in waves, so that the charts have something to show.
+/// Puts orders at a varying rate, so that the console's charts are not flat.
 async fn put_orders(mut application: Connection, devices: u32) -> anyhow::Result<()> {
     for order in (0..u32::MAX).cycle() {
         match put_order(&mut application, &name(order.wrapping_mul(7_919) % devices), order).await {
-            // An operator may have stopped puts in the console.
+            // Ignore errors that leave the connection usable, because an operator may have inhibited puts in
+            // the console.
             Err(error) if !application.is_usable() => return Err(error),
             _ => sleep(PUT_INTERVAL.mul_f64(1.5 + (f64::from(order) / 300.0).sin())).await,
         }
@@ -128,7 +130,7 @@ async fn take_replies(mut application: Connection) -> anyhow::Result<()> {
     }
 }
 
-/// Each device stays offline for its own time, between 10 and 70 seconds.
+/// Connects one device periodically. Each device has its own offline period, between 10 and 70 seconds.
 async fn visit_repeatedly(gateway: String, number: u32, state: PathBuf) -> anyhow::Result<()> {
     let offline = Duration::from_secs((10 + number * 37 % 61).into());
     sleep(offline * (number % 10) / 10).await;

@@ -1,4 +1,5 @@
-//! The device that is offline during the whole demo, so that its queue is read from sled after the kill.
+//! Simulates a device that stays offline until the end of the demo, so that its queue is read from sled after
+//! the service is killed.
 
 use std::time::Duration;
 
@@ -15,7 +16,8 @@ use crate::report::{IndexReport, StatusReport};
 pub(super) const NAME: &str = "DEVSLEEPER";
 pub(super) const MESSAGES: u8 = 10;
 
-/// Puts its messages, and waits until they have left memory. Returns the number of entries in sled.
+/// Puts the device's messages and waits until they have been offloaded from memory. Returns the number of
+/// entries in sled.
 pub(super) async fn fill(service: &Service) -> anyhow::Result<u64> {
     let mut application = Connection::connect(&service.connect_options()?).await?;
     let (object_name, object_q_mgr_name) = (format!("ORDERS%{NAME}").parse()?, GATEWAY.parse()?);
@@ -38,7 +40,8 @@ pub(super) async fn fill(service: &Service) -> anyhow::Result<u64> {
     tokio::time::timeout(MOMENT_WITHIN, flushed).await.context("the write buffer was not flushed")?
 }
 
-/// Takes and checks its messages. Returns the number of entries that the gateway read from sled for that.
+/// Receives and verifies the device's messages. Returns the number of entries that the gateway read from sled
+/// to deliver them.
 pub(super) async fn drain(service: &Service) -> anyhow::Result<u64> {
     let before = index(service).await?.entries_read;
     let mut device = Device::open(DeviceOptions::new(service.devices.clone(), NAME.parse()?)).await?;

@@ -1,5 +1,5 @@
-//! Commands through the command server of a queue manager, of ours or IBM's: each is an ESCAPE message with its text, and the text
-//! that comes back is printed.
+//! Runs MQSC through the command server of this gateway or of an IBM MQ queue manager. Each command is sent
+//! as a PCF ESCAPE message, and the response text is printed.
 
 use std::io::Write;
 use std::time::Duration;
@@ -16,13 +16,14 @@ use mq_wire::{
 use mqsc::{Amq, Kinds, Pattern, pcf};
 use tokio::runtime::Runtime;
 
-/// The model of the queues for answers, and how their names begin.
+/// The model for reply queues. `REPLY_QUEUES` is their dynamic name pattern.
 const MODEL_QUEUE: &str = "SYSTEM.MQSC.REPLY.QUEUE";
 const REPLY_QUEUES: &str = "AMQ.MQSC.*";
 const COMMAND_QUEUE: &str = "SYSTEM.ADMIN.COMMAND.QUEUE";
-/// Reasons for "there is none": of objects, subscriptions, authority records, channel authentication records, channels.
+/// The reason codes that mean no match was found, for objects, subscriptions, authority records, channel
+/// authentication records and channels.
 const NONE_FOUND: [i32; 5] = [2085, 2428, 3200, 3338, 4032];
-/// MQET_MQSC
+/// The MQET_MQSC escape type.
 const MQSC: i32 = 1;
 const CODING: Coding = Coding { ccsid: Ccsid::UTF_8, ..Coding::NATIVE };
 
@@ -37,7 +38,8 @@ pub(in crate::cli) struct CommandServer {
 }
 
 impl CommandServer {
-    /// Connects. `q_mgr` has the command server; blank is the one connected to. Blocks.
+    /// Connects and opens the command queue of `q_mgr`, or of the connected queue manager if that is blank.
+    /// Blocks.
     pub(super) fn connect(
         destination: &Destination,
         q_mgr: QMgrName,
@@ -64,7 +66,7 @@ impl CommandServer {
         Ok(Self { runtime, connection, commands, answers: answers.handle, reply_to, wait })
     }
 
-    /// Has a command done and prints what comes back. Says whether it failed. Blocks.
+    /// Runs a command and writes its responses to `out`. Returns `true` if it failed or timed out. Blocks.
     pub(super) fn run(&mut self, command: &str, out: &mut dyn Write) -> anyhow::Result<bool> {
         let parameters = vec![
             Parameter::int(ParameterId::IACF_ESCAPE_TYPE, MQSC),
@@ -91,7 +93,7 @@ impl CommandServer {
         Ok(failed || !answered)
     }
 
-    /// Objects as commands that make them again. Blocks.
+    /// Returns MQSC commands that recreate the matching objects. Blocks.
     pub(super) fn definitions(&mut self, kinds: Kinds, pattern: Pattern) -> anyhow::Result<String> {
         let mut text = String::new();
         for (kind, inquiry) in kinds.iter().filter_map(|kind| Some((kind, pcf::inquiry(kind, pattern)?))) {
@@ -102,7 +104,7 @@ impl CommandServer {
                     Reason::NOT_AUTHORIZED => {
                         bail!("this user is not authorised to display every {kind} (2035)")
                     }
-                    // Not every queue manager has every kind.
+                    // Not every queue manager supports every object type.
                     reason => text += &format!("* No {kind} is listed: reason {reason}\n"),
                 }
                 Ok(())
@@ -112,7 +114,8 @@ impl CommandServer {
         Ok(text)
     }
 
-    /// Sends a command and hears its answers. Says whether the last one came in time.
+    /// Sends a command and passes each response to the callback. Returns `false` if a timeout occurred before
+    /// the last response.
     fn ask(
         &mut self,
         message: &Message,
@@ -122,7 +125,8 @@ impl CommandServer {
         runtime.block_on(async {
             let md = Mqmd {
                 msg_type: MsgType::REQUEST,
-                // Nobody reads the answer any more; a command that was not begun by then is not done.
+                // Expire the command when the wait ends, so that it is not started when its response can no
+                // longer be read.
                 expiry: i32::try_from(wait.as_millis() / 100).unwrap_or(i32::MAX).max(1),
                 encoding: Encoding::NATIVE,
                 ccsid: CODING.ccsid,
@@ -151,7 +155,7 @@ impl CommandServer {
         })
     }
 
-    /// The end, in order: the queue for answers goes with it. Blocks.
+    /// Deletes the reply queue and disconnects. Blocks.
     pub(super) fn close(self) -> anyhow::Result<()> {
         let Self { runtime, mut connection, answers, .. } = self;
         runtime.block_on(async {

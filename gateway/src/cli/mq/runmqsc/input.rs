@@ -1,4 +1,4 @@
-//! Lines of commands: from a file, a pipe, or a terminal with editing and history.
+//! Reads command lines from a file, a pipe, or a terminal with line editing and history.
 
 use std::io::{self, Cursor, IsTerminal};
 use std::path::Path;
@@ -8,7 +8,7 @@ use rustyline::error::ReadlineError;
 use rustyline::{Config, DefaultEditor};
 use user_input::{Kind, Lines, ReadError};
 
-/// Where lines come from.
+/// The source of command lines.
 pub(super) enum Input {
     Bytes(String, Box<dyn Iterator<Item = Result<Vec<u8>, ReadError>>>),
     Terminal(Box<DefaultEditor>),
@@ -23,7 +23,7 @@ impl Input {
             return Ok(Self::Bytes(path.display().to_string(), Box::new(lines)));
         }
         if io::stdin().is_terminal() {
-            // A script that is pasted comes line by line, and not as one line.
+            // Disable bracketed paste, so that a pasted script arrives line by line instead of as one line.
             let config = Config::builder().bracketed_paste(false).build();
             let editor = DefaultEditor::with_config(config).context("cannot read from the terminal")?;
             return Ok(Self::Terminal(Box::new(editor)));
@@ -32,7 +32,7 @@ impl Input {
         Ok(Self::Bytes("standard input".to_owned(), Box::new(lines)))
     }
 
-    /// What it is called in messages.
+    /// Returns the input's name for use in messages.
     pub(super) fn name(&self) -> &str {
         match self {
             Self::Bytes(name, _) => name,
@@ -40,7 +40,8 @@ impl Input {
         }
     }
 
-    /// The next line without its end; none at the end. `is_open`: a command waits for it.
+    /// Returns the next line without its terminator, or `None` at end of input. `is_open` means that the line
+    /// continues an unfinished command.
     pub(super) fn line(&mut self, is_open: bool) -> anyhow::Result<Option<String>> {
         match self {
             Self::Bytes(name, lines) => {
@@ -50,7 +51,7 @@ impl Input {
             Self::Terminal(editor) => loop {
                 match editor.readline(if is_open { "  " } else { "" }) {
                     Ok(line) => {
-                        // Passwords are not remembered.
+                        // Keep passwords out of the history.
                         if !line.to_ascii_uppercase().contains("PASSWORD") {
                             editor.add_history_entry(&line)?;
                         }

@@ -1,5 +1,6 @@
-//! A trigger monitor on one connection: a trigger message is got in a unit of work that ends when its program has started,
-//! or when the message is a dead letter. So none is lost, whenever the monitor is killed.
+//! Runs a trigger monitor on one connection. Each trigger message is retrieved in a unit of work that commits
+//! only after its program has started or the message has been dead-lettered, so none is lost if the monitor
+//! is killed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,13 +17,14 @@ use crate::clock;
 use crate::core::{DeadLetter, dead_letter_by};
 use crate::dead_letters::dead_letter_queue;
 
-/// MQWI_UNLIMITED.
+/// The MQWI_UNLIMITED wait interval.
 const WITHOUT_END: i32 = -1;
-/// So much is taken of a message that is longer than the channel allows: a trigger message it is not.
+/// The number of bytes retrieved from a message that exceeds the channel's limit. Such a message cannot be a
+/// trigger message.
 const BEGINNING_BYTES: u32 = 4096;
-/// Before a program is tried again that the machine had no room for.
+/// The delay before retrying a program that could not start because of a temporary resource shortage.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
-/// What a shell ends with that has not found the program (POSIX.1-2017, Shell Command Language, 2.8.2).
+/// The shell's exit status for "command not found" (POSIX.1-2017, Shell Command Language, 2.8.2).
 const NOT_FOUND: i32 = 127;
 
 #[derive(Debug)]
@@ -31,14 +33,14 @@ pub(super) struct Monitor {
     queue: QName,
     handle: i32,
     manner: Manner,
-    /// For programs that run at the same time.
+    /// The semaphore that limits the number of concurrently running programs.
     places: Arc<Semaphore>,
-    /// The dead-letter queue, if the program that serves it could not be started.
+    /// The dead-letter queue, if its own triggered program could not be started.
     unserved: Option<QName>,
 }
 
 impl Monitor {
-    /// Connects, and opens the initiation queue: from then on the queue manager makes trigger messages.
+    /// Connects and opens the initiation queue, which lets the queue manager generate trigger messages.
     pub(super) async fn connect(
         destination: &Destination,
         queue: QName,
@@ -54,12 +56,12 @@ impl Monitor {
         Ok(Self { connection, queue, handle, manner, places, unserved: None })
     }
 
-    /// Starts programs until it is to stop; an error ends the connection.
+    /// Starts programs until `stop` is cancelled. An error ends the use of this connection.
     pub(super) async fn serve(&mut self, stop: &CancellationToken) -> Result<(), ClientError> {
         loop {
             let place = stop.run_until_cancelled(Arc::clone(&self.places).acquire_owned()).await;
             let Some(Ok(place)) = place else { return Ok(()) };
-            // A get that is given up ends with its socket, and what it had got is backed out.
+            // A cancelled GET ends when its socket is closed, which backs out any message that it retrieved.
             let Some(got) = stop.run_until_cancelled(self.next()).await else { return Ok(()) };
             if let Some(got) = got? {
                 self.act(&got, place).await?;
@@ -67,7 +69,7 @@ impl Monitor {
         }
     }
 
-    /// The next message, in a unit of work.
+    /// Gets the next message under syncpoint.
     async fn next(&mut self) -> Result<Option<Got>, ClientError> {
         let options = GetOptions::WAIT | GetOptions::SYNCPOINT | GetOptions::FAIL_IF_QUIESCING;
         let gmo = Mqgmo { options, wait_interval: WITHOUT_END, ..Mqgmo::default() };
@@ -102,12 +104,13 @@ impl Monitor {
         self.connection.commit().await
     }
 
-    /// Makes a dead letter of the message; if that cannot be, it is gone, and the log has it.
+    /// Moves the trigger message to the dead-letter queue. If that is not possible, discards it and logs a
+    /// warning.
     async fn not_started(&mut self, got: &Got, why: &NotStarted) -> Result<(), ClientError> {
         let triggered = trigger_message(got).map(|message| message.q_name).unwrap_or_default();
         let discarded = match dead_letter_queue(&mut self.connection).await? {
             None => "the queue manager has no dead-letter queue".to_owned(),
-            // Each letter there could trigger the next one.
+            // Avoid a loop in which each dead letter triggers the next one.
             Some(queue) if self.unserved == Some(queue) && triggered == queue => {
                 format!("{queue} already holds such a dead letter, and each new one would trigger it again")
             }
@@ -124,8 +127,8 @@ impl Monitor {
         Ok(())
     }
 
-    /// Puts it with the context that it came with, or, without the right to that, with the monitor's own. Gives why the
-    /// queue does not take it.
+    /// Puts the dead letter with the message's original context, or with the monitor's own if it is not
+    /// authorized to pass context. The inner error is the reason why the queue refused the message.
     async fn put_dead_letter(
         &mut self,
         got: &Got,
@@ -157,14 +160,14 @@ impl Monitor {
         };
         match put {
             Ok(_) => Ok(Ok(())),
-            // With the unit of work the trigger message is back on its queue.
+            // The unit of work was backed out, so the trigger message is back on its queue.
             Err(error) if error.is_broken() || error.reason() == Reason::BACKED_OUT => Err(error),
             Err(refused) => Ok(Err(refused)),
         }
     }
 }
 
-/// Says how a program ends; until then it has its place.
+/// Waits for a program to exit and logs its status. Holds the program's concurrency permit until then.
 async fn watch(mut child: Child, message: Mqtm, place: OwnedSemaphorePermit) {
     let (queue, process, pid) = (message.q_name, message.process_name, child.id().unwrap_or_default());
     tracing::info!(%queue, %process, pid, "program started");

@@ -1,4 +1,5 @@
-//! The program that a trigger message names: its command line with the trigger message as text, and its start.
+//! Builds the command line for the program named in a trigger message, with that message as a text argument,
+//! and starts the program.
 
 use std::ffi::OsString;
 use std::io;
@@ -11,41 +12,39 @@ use tokio::process::{Child, Command};
 
 use crate::words::words;
 
-/// Where programs are run that need a shell.
+/// The shell used for `--shell`.
 const SHELL: &str = "/bin/sh";
 
-/// Why nothing is started for a message.
+/// The reason why no program was started for a message.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NotStarted {
-    /// It is of another format.
+    /// The message format is not MQTRIG.
     #[error("not a trigger message: the format is {0:?}, expected MQTRIG")]
     Format(FormatName),
-    /// It is too short, has another structure, or another version.
+    /// The message is too short, or has the wrong structure id or version.
     #[error("malformed trigger message: {0}")]
     Damaged(#[from] DecodeError),
-    /// It is too long.
+    /// The message is too long.
     #[error("the trigger message has {0} bytes, expected 684")]
     Length(usize),
-    /// A program for another system, or a channel.
+    /// The application type is for another platform, or for a channel.
     #[error("application type {} is not supported, only APPLTYPE(UNIX){}", .0, of_channels(*.0))]
     Type(ApplType),
     /// APPLICID is blank.
     #[error("the process definition has a blank APPLICID")]
     Blank,
-    /// Only a shell could do it.
+    /// The command uses shell syntax, but `--shell` was not given.
     #[error("{attribute} uses shell syntax, which requires --shell: {source}")]
     Words {
-        /// Where it stands.
+        /// The name of the process attribute that contains the shell syntax.
         attribute: &'static str,
-        /// What it is.
+        /// The error from splitting the attribute into arguments.
         source: crate::words::NotWords,
     },
-    /// The system refuses.
+    /// The operating system could not start the program.
     #[error("cannot start {program:?}: {source}")]
     Refused {
-        /// The program.
         program: OsString,
-        /// Why.
         source: io::Error,
     },
 }
@@ -56,7 +55,7 @@ fn of_channels(kind: ApplType) -> &'static str {
 }
 
 impl NotStarted {
-    /// What the dead letter says.
+    /// Returns the feedback code to record in the dead letter.
     pub(super) fn feedback(&self) -> Feedback {
         match self {
             Self::Format(_) | Self::Damaged(_) | Self::Length(_) => Feedback::TM_ERROR,
@@ -65,8 +64,8 @@ impl NotStarted {
         }
     }
 
-    /// Whether it may be started a little later, without anybody doing anything: the machine has no more processes or
-    /// memory now, or the program is being written.
+    /// Returns `true` if a retry may succeed without intervention: the system is out of processes or memory,
+    /// or the executable is being written.
     pub(super) fn is_temporary(&self) -> bool {
         use io::ErrorKind::{ExecutableFileBusy, OutOfMemory, WouldBlock};
         matches!(self, Self::Refused { source, .. }
@@ -74,7 +73,7 @@ impl NotStarted {
     }
 }
 
-/// The trigger message that was got.
+/// Decodes a retrieved message as a trigger message.
 pub(super) fn trigger_message(got: &Got) -> Result<Mqtm, NotStarted> {
     if got.md.format != FormatName::TRIGGER {
         return Err(NotStarted::Format(got.md.format));
@@ -87,11 +86,12 @@ pub(super) fn trigger_message(got: &Got) -> Result<Mqtm, NotStarted> {
     Ok(message)
 }
 
-/// What is run for it: the program, and its arguments.
+/// Returns the program and arguments to run for a trigger message.
 ///
-/// Without a shell these are the words of APPLICID, the trigger message, and the words of ENVRDATA. With one, the line that
-/// it is given is `APPLICID "$1" ENVRDATA`, and the trigger message is its first parameter: so the shell never reads
-/// it, whatever somebody has put into TRIGDATA, USERDATA or a queue's name, and whatever quotation APPLICID leaves open.
+/// Without a shell, these are the arguments in APPLICID, the trigger message, and the arguments in ENVRDATA.
+/// With a shell, the script is `APPLICID "$1" ENVRDATA` and the trigger message is its first parameter. The
+/// shell therefore never parses the message, regardless of the contents of TRIGDATA, USERDATA or the queue
+/// name, and even if APPLICID has an unclosed quote.
 fn command_line(message: &Mqtm, q_mgr: QMgrName, shell: bool) -> Result<Vec<OsString>, NotStarted> {
     if message.appl_type != ApplType::UNIX {
         return Err(NotStarted::Type(message.appl_type));
@@ -114,17 +114,20 @@ fn command_line(message: &Mqtm, q_mgr: QMgrName, shell: bool) -> Result<Vec<OsSt
     Ok(line)
 }
 
-/// How programs are started.
+/// The options for starting programs.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Manner {
-    /// By a shell.
+    /// Whether to run programs through a shell.
     pub(super) shell: bool,
-    /// Where the monitor is connected, if somebody has said so: their MQSERVER.
+    /// The MQSERVER value for started programs: the monitor's own address, if one was specified.
     pub(super) server: Option<String>,
 }
 
-/// Starts it. Its output goes where the monitor's goes, so that it costs nothing here and outlives the monitor; it has no input,
-/// and a signal from the terminal that ends the monitor does not reach it.
+/// Starts the program for `message`.
+///
+/// The program inherits the monitor's output, which needs no forwarding and outlives the monitor. It has no
+/// standard input, and runs in its own process group so that a terminal signal that stops the monitor does
+/// not reach it.
 pub(super) fn start(message: &Mqtm, q_mgr: QMgrName, manner: &Manner) -> Result<Child, NotStarted> {
     let mut line = command_line(message, q_mgr, manner.shell)?.into_iter();
     let program = line.next().ok_or(NotStarted::Blank)?;
@@ -218,7 +221,7 @@ mod tests {
         check(&other(ApplType::UNKNOWN), Feedback::APPL_TYPE_ERROR, "SYSTEM.CHANNEL.INITQ");
     }
 
-    /// The whole argument arrives, and nothing of it is run.
+    /// The program receives the whole trigger message as one argument, and the shell executes none of it.
     #[tokio::test]
     async fn no_data_gets_into_the_shell() {
         let folder = tempfile::tempdir().unwrap();
@@ -237,7 +240,8 @@ mod tests {
             every.as_str(),
             "\u{e4}\u{ff}\u{80}",
         ];
-        // The last two leave a quotation open: the line is wrong, but still no data is run.
+        // The last two have an unclosed quote. The command is then invalid, but message data must still not
+        // be executed.
         let programs = ["printf %s", "printf '%s' 2> /dev/null", "printf '%s", "printf \"%s"];
         for program in programs {
             for data in hostile {
