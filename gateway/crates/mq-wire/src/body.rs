@@ -1,4 +1,4 @@
-//! What a segment holds, by its type: the one place that knows which structure belongs to which segment.
+//! Segment bodies. This is the only module that maps segment types to the structures they carry.
 
 use bytes::Bytes;
 
@@ -7,37 +7,39 @@ use crate::{
     SegmentType, SocketAction, Status, UserIdData, Writer,
 };
 
-/// The body of a segment, or of a call joined from several.
+/// The body of a segment, or of a call reassembled from several segments.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Body {
-    /// INITIAL_DATA.
+    /// An INITIAL_DATA segment, which negotiates the channel's parameters.
     InitialData(Box<InitialData>),
-    /// USERID.
+    /// A USERID segment.
     UserId(Box<UserIdData>),
-    /// CONAUTH_INFO.
+    /// A CONAUTH_INFO segment, which carries credentials.
     ConnAuth(ConnAuth),
-    /// STATUS; `None` is the plain consent.
+    /// A STATUS segment. `None` is an empty body, which is a plain acknowledgement.
     Status(Option<Status>),
-    /// SOCKET_ACTION.
+    /// A SOCKET_ACTION segment.
     SocketAction(SocketAction),
-    /// MESSAGE: its header, and the part of the message that is in this segment.
+    /// A MESSAGE segment: the header, and the part of the message that this segment carries.
     Message(Msh, Bytes),
-    /// RESET.
+    /// A RESET segment.
     Reset(Reset),
-    /// RESYNC.
+    /// A RESYNC segment.
     Resync(Resync),
-    /// PING.
+    /// A PING segment.
     Ping(Ping),
-    /// A call or a reply.
+    /// An MQI call or its reply.
     Call(ApiHeader, Call),
-    /// A segment that is not decoded here.
+    /// The raw body of a segment type that this crate does not decode.
     Opaque(Bytes),
 }
 
 impl Body {
-    /// Reads what follows the header. Of a call in several segments this is the joined body with the header of the
-    /// first one; `fap_level` is the level agreed, or proposed while none is agreed.
+    /// Decodes the bytes that follow the segment header.
+    ///
+    /// For a call that spans several segments, pass the first segment's header and the reassembled body.
+    /// `fap_level` is the negotiated level, or the proposed level if negotiation has not finished.
     pub fn decode(header: &SegmentHeader, body: &Bytes, fap_level: u8) -> Result<Self, DecodeError> {
         let coding = header.coding();
         let reader = &mut Reader::new(body, coding);
@@ -64,7 +66,7 @@ impl Body {
         })
     }
 
-    /// Appends it.
+    /// Appends the body, without a segment header.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         match self {
             Self::InitialData(body) => body.encode(writer),

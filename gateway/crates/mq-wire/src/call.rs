@@ -1,8 +1,8 @@
-//! Calls: the API header and the bodies behind it. A body is read after the segments of its call were
-//! joined; bytes after its end are padding and ignored.
+//! MQI calls: the API header and the call bodies that follow it. A body is decoded after the call's segments
+//! have been reassembled. Trailing bytes are padding and are ignored.
 //!
-//! Message data is a slice of the body it came in, not a copy. Which call a handle or a channel may take is left to
-//! the channel; what it does, to the queue manager.
+//! Message data is a slice of the received body, not a copy. The channel decides which calls are allowed on a
+//! handle or channel, and the queue manager executes them.
 
 mod api_header;
 mod attributes;
@@ -31,44 +31,45 @@ pub use spi::{
 };
 pub use stat::{Mqsts, StatBody};
 
-/// What stands behind the API header of a call or a reply.
+/// The payload that follows the API header of a call or reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Call {
-    /// Nothing: MQDISC, MQCMIT, MQBACK, their replies, and failed replies that were cut.
+    /// No payload. Used for MQDISC, MQCMIT, MQBACK and their replies, and for other replies whose body was
+    /// omitted.
     Empty,
-    /// MQCONN and its reply.
+    /// An MQCONN request or reply.
     Connect(Box<ConnectBody>),
-    /// MQOPEN and its reply.
+    /// An MQOPEN request or reply.
     Open(Box<OpenBody>),
-    /// MQCLOSE.
+    /// An MQCLOSE request.
     Close(CloseBody),
-    /// MQPUT.
+    /// An MQPUT request.
     Put(Box<PutBody>),
     /// The reply to MQPUT.
     PutReply(Box<PutReplyBody>),
-    /// MQPUT1.
+    /// An MQPUT1 request.
     Put1(Box<Put1Body>),
     /// The reply to MQPUT1.
     Put1Reply(Box<Put1ReplyBody>),
-    /// MQGET.
+    /// An MQGET request.
     Get(Box<GetBody>),
     /// The reply to MQGET.
     GetReply(Box<GetReplyBody>),
-    /// MQINQ.
+    /// An MQINQ request.
     Inquire(InquireBody),
-    /// The reply to MQINQ, and MQSET.
+    /// An MQINQ reply or an MQSET request.
     Attributes(AttributesBody),
-    /// A verb of the SPI and its reply.
+    /// An SPI request or reply.
     Spi(Box<SpiBody>),
-    /// MQSTAT and its reply.
+    /// An MQSTAT request or reply.
     Stat(Box<StatBody>),
-    /// A call that is not decoded here.
+    /// The raw payload of a call that this crate does not decode.
     Opaque(Bytes),
 }
 
 impl Call {
-    /// Reads what stands behind the API header of a segment of this type. `body` begins after that header.
+    /// Decodes the payload of a call or reply of the given segment type. `body` starts after the API header.
     pub fn decode(
         segment_type: SegmentType,
         api: &ApiHeader,
@@ -78,8 +79,8 @@ impl Call {
         if !segment_type.is_reply() || api.comp_code != CompCode::FAILED {
             return Self::decode_whole(segment_type, api, body, coding);
         }
-        // Nobody knows how far queue managers cut the bodies of failed replies; reason and
-        // completion code, which are all that matters then, are in the API header.
+        // It is unknown how far queue managers truncate the body of a failed reply, so accept any body. Only
+        // the reason and completion code matter here, and they are in the API header.
         if body.is_empty() {
             return Ok(Self::Empty);
         }
@@ -99,7 +100,7 @@ impl Call {
             | SegmentType::MQCMIT_REPLY
             | SegmentType::MQBACK
             | SegmentType::MQBACK_REPLY => Self::Empty,
-            // Nothing comes back from these two; some queue managers send the request's body back all the same.
+            // These two replies carry no data, although some queue managers echo the request's body.
             SegmentType::MQCLOSE_REPLY | SegmentType::MQSET_REPLY if body.is_empty() => Self::Empty,
             SegmentType::MQCONN | SegmentType::MQCONN_REPLY => {
                 Self::Connect(Box::new(ConnectBody::decode(body, coding)?))
@@ -130,7 +131,7 @@ impl Call {
         })
     }
 
-    /// Appends the body.
+    /// Appends the payload, without the API header.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         match self {
             Self::Empty => {}
@@ -152,7 +153,7 @@ impl Call {
     }
 }
 
-/// The next bytes of a body as a slice of it.
+/// Consumes the next `length` bytes and returns them as a slice of `body`, without copying.
 fn take_slice(
     reader: &mut Reader<'_>,
     body: &Bytes,
@@ -165,7 +166,8 @@ fn take_slice(
     Ok(body.slice(start..start + length))
 }
 
-/// The length in bytes of `count` records of a distribution list; 0 if their offset says that there are none.
+/// Returns the length in bytes of `count` distribution list records, or 0 if `offset` is 0, which means that
+/// there are none.
 fn records_length(
     reader: &Reader<'_>,
     structure: &'static str,

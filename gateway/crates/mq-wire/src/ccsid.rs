@@ -1,7 +1,7 @@
-//! Text in a character set: the single-byte pages of [`pages`], UTF-8 and UTF-16, and what is known of each by number
-//! (CDRA).
+//! Text encoding and decoding by CCSID (IBM's CDRA numbering): the single-byte code pages in [`pages`], UTF-8
+//! and UTF-16.
 //!
-//! Which parts of a message are text is for `convert` to say.
+//! The `convert` module decides which parts of a message are text.
 
 mod ascii;
 mod charset;
@@ -19,45 +19,45 @@ use self::pages::{Names, Page};
 use crate::{Ccsid, Encoding};
 
 impl Ccsid {
-    /// MQCCSI_DEFAULT (0): in a command, that of the message.
+    /// MQCCSI_DEFAULT (0): a string in a PCF command uses the message's character set.
     pub const DEFAULT: Self = Self(0);
     /// US-ASCII.
     pub const ASCII: Self = Self(367);
     /// The code page of older Windows and DOS consoles in the US.
     pub const PC_US: Self = Self(437);
-    /// The same in Western Europe.
+    /// The code page of older Windows and DOS consoles in Western Europe.
     pub const PC_LATIN_1: Self = Self(850);
-    /// UTF-16; its byte order is that of the encoding beside it.
+    /// UTF-16. The accompanying [`Encoding`] determines the byte order.
     pub const UTF_16: Self = Self(1200);
-    /// MQCCSI_EMBEDDED (-1): each string has its own, inside the data.
+    /// MQCCSI_EMBEDDED (-1): each string in the data specifies its own character set.
     pub const EMBEDDED: Self = Self(-1);
-    /// MQCCSI_INHERIT (-2): that of the header in which this stands.
+    /// MQCCSI_INHERIT (-2): the data uses the character set of the header that contains this value.
     pub const INHERIT: Self = Self(-2);
 
-    /// Whether text in this character set can be read and written here.
+    /// Returns `true` if this crate can decode and encode text in this character set.
     pub fn is_known(self) -> bool {
         Charset::of(self, Encoding::NATIVE).is_some()
     }
 
-    /// Whether it is UTF-16, or the older sets of two bytes a character that are parts of it.
+    /// Returns `true` for UTF-16 and for its older two-byte subsets.
     pub const fn is_utf_16(self) -> bool {
         matches!(self.0, 1200 | 13488 | 17584)
     }
 }
 
-/// The text of these bytes; `None` if the character set is not known here or has no such bytes. UTF-16 is read as
-/// big-endian, see [`Converter`] for the other.
+/// Decodes `bytes` as text. Returns `None` if the character set is unsupported or the bytes are invalid in
+/// it. UTF-16 is read as big-endian; use [`Converter`] for little-endian.
 pub fn decode_text(bytes: &[u8], ccsid: Ccsid) -> Option<Cow<'_, str>> {
     decode_in(bytes, Charset::of(ccsid, Encoding::BIG)?, ccsid)
 }
 
-/// The bytes of this text; `None` if the character set is not known here or has no such characters. UTF-16 is written
-/// as big-endian.
+/// Encodes `text`. Returns `None` if the character set is unsupported or lacks one of the characters. UTF-16
+/// is written as big-endian.
 pub fn encode_text(text: &str, ccsid: Ccsid) -> Option<Cow<'_, [u8]>> {
     encode_in(text, Charset::of(ccsid, Encoding::BIG)?, ccsid)
 }
 
-/// [`decode_text`] in a character set that is known already.
+/// Like [`decode_text`], for a character set that has already been looked up.
 pub(crate) fn decode_in(bytes: &[u8], charset: Charset, ccsid: Ccsid) -> Option<Cow<'_, str>> {
     let has_ascii = !ccsid.is_ebcdic() && !ccsid.is_utf_16();
     if charset == Charset::Utf8 || (has_ascii && bytes.is_ascii()) {
@@ -73,7 +73,7 @@ pub(crate) fn decode_in(bytes: &[u8], charset: Charset, ccsid: Ccsid) -> Option<
     whole.then_some(Cow::Owned(text))
 }
 
-/// [`encode_text`] in a character set that is known already.
+/// Like [`encode_text`], for a character set that has already been looked up.
 pub(crate) fn encode_in(text: &str, charset: Charset, ccsid: Ccsid) -> Option<Cow<'_, [u8]>> {
     let has_ascii = !ccsid.is_ebcdic() && !ccsid.is_utf_16();
     if charset == Charset::Utf8 || (has_ascii && text.is_ascii()) {
@@ -83,8 +83,8 @@ pub(crate) fn encode_in(text: &str, charset: Charset, ccsid: Ccsid) -> Option<Co
     text.chars().all(|character| charset.encode(character, &mut bytes)).then_some(Cow::Owned(bytes))
 }
 
-/// Returns the byte-for-byte mapping between a single-byte page and ISO 8859-1; `None` for ISO 8859-1 itself, for unknown
-/// sets, and for UTF-8, which has no such mapping.
+/// Returns the byte-for-byte mapping between a single-byte page and ISO 8859-1; `None` for ISO 8859-1 itself,
+/// for unknown sets, and for UTF-8, which has no such mapping.
 fn names(ccsid: Ccsid) -> Option<&'static Names> {
     match ccsid {
         Ccsid::LATIN_1 | Ccsid::UTF_8 | Ccsid::Q_MGR => None,

@@ -1,4 +1,4 @@
-//! Fixed, blank-padded character fields and the names made of them.
+//! Fixed-length, blank-padded character fields, and the name types built on them.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -10,13 +10,13 @@ use bytes::{BufMut, BytesMut};
 use crate::ccsid::{decode_field, encode_field};
 use crate::codec::{Ccsid, Coding, Field};
 
-/// A character field of N bytes, padded with blanks, held in ISO 8859-1 whatever it is on the wire. Zero bytes are
-/// accepted as padding when it is read, and equal to blanks ever after; only
-/// [`Writer::as_read`](crate::Writer::as_read) writes them again.
+/// A blank-padded character field of `N` bytes, held in ISO 8859-1 regardless of the wire character set. Zero
+/// bytes are accepted as padding when decoding, and are then treated as blanks. Only
+/// [`Writer::as_read`](crate::Writer::as_read) writes them back as zeros.
 #[derive(Clone, Copy)]
 pub struct Chars<const N: usize> {
     bytes: [u8; N],
-    /// From here on zeros were read. `u16::MAX` if none were.
+    /// The offset at which zero padding started in the input, or `u16::MAX` if there was none.
     zeros_from: u16,
 }
 
@@ -24,9 +24,9 @@ impl<const N: usize> Chars<N> {
     /// All blanks.
     pub const BLANK: Self = Self { bytes: [b' '; N], zeros_from: u16::MAX };
 
-    /// The field with exactly these bytes; from the first zero byte on it is blank.
+    /// Creates a field from raw bytes. The first zero byte and everything after it become blanks.
     pub fn from_bytes(mut bytes: [u8; N]) -> Self {
-        // Without an early end, so that many bytes are looked at in one instruction: most fields have no zero.
+        // Scan without an early exit so that the loop vectorizes. Most fields contain no zero.
         if !bytes.iter().fold(false, |found, byte| found | (*byte == 0)) {
             return Self { bytes, zeros_from: u16::MAX };
         }
@@ -35,13 +35,13 @@ impl<const N: usize> Chars<N> {
         Self { bytes, zeros_from: u16::try_from(end).unwrap_or(u16::MAX) }
     }
 
-    /// The field with these bytes, for constants of ours.
+    /// Creates a field from a literal, for this crate's constants.
     pub(crate) const fn literal(bytes: &[u8; N]) -> Self {
         Self { bytes: *bytes, zeros_from: u16::MAX }
     }
 
-    /// The text padded with blanks, cut off where it is too long, in Latin-1: characters that it has not got become
-    /// `?`. So [`Chars::text`] gives back what fits.
+    /// Creates a field from `text`, padding it with blanks or truncating it to fit. Characters outside
+    /// Latin-1 become `?`. [`Chars::text`] returns the part that fit.
     pub fn cut(text: &str) -> Self {
         let mut bytes = [b' '; N];
         for (byte, character) in bytes.iter_mut().zip(text.chars()) {
@@ -50,23 +50,23 @@ impl<const N: usize> Chars<N> {
         Self::from_bytes(bytes)
     }
 
-    /// The whole field.
+    /// Returns the whole field, including padding.
     pub fn as_bytes(&self) -> &[u8; N] {
         &self.bytes
     }
 
-    /// The field without trailing blanks.
+    /// Returns the field without trailing blanks.
     pub fn trimmed(&self) -> &[u8] {
         let end = self.bytes.iter().rposition(|b| *b != b' ').map_or(0, |last| last + 1);
         &self.bytes[..end]
     }
 
-    /// Whether there is nothing but blanks.
+    /// Returns `true` if the field contains only blanks.
     pub fn is_blank(&self) -> bool {
         *self == Self::BLANK
     }
 
-    /// The text without trailing blanks; bytes outside of ASCII come as Latin-1.
+    /// Returns the text without trailing blanks. Non-ASCII bytes are decoded as Latin-1.
     pub fn text(&self) -> String {
         self.trimmed().iter().map(|b| char::from(*b)).collect()
     }
@@ -124,7 +124,8 @@ impl<const N: usize> Field for Chars<N> {
         if coding.ccsid == Ccsid::LATIN_1 {
             return Self::from_bytes(fixed);
         }
-        // Zeros are found first: their position is that on the wire, which UTF-8 shifts.
+        // Locate the zeros before decoding, because `zeros_from` is a wire offset and decoding UTF-8 shifts
+        // the bytes.
         let zeros_from = Self::from_bytes(fixed).zeros_from;
         if let Some(padding) = fixed.get_mut(usize::from(zeros_from)..) {
             padding.fill(0);
@@ -142,38 +143,39 @@ impl<const N: usize> Field for Chars<N> {
         let mut zeros = N.saturating_sub(usize::from(self.zeros_from));
         let end = out.len();
         if coding.ccsid == Ccsid::UTF_8 {
-            // Bytes that were not valid UTF-8 grow when they are written, and the zeros must not overwrite them.
+            // Bytes that were not valid UTF-8 grow when they are written, and the zeros must not overwrite
+            // them.
             zeros = out[end - zeros..].iter().rev().take_while(|byte| **byte == b' ').count();
         }
         out[end - zeros..].fill(0);
     }
 }
 
-/// A name that is not one.
+/// The error for an invalid MQ name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
-    /// Too many characters.
+    /// The name has too many characters.
     #[error("{name:?} has more than {max} characters")]
     TooLong {
-        /// The text.
+        /// The rejected name.
         name: String,
-        /// The most that fit.
+        /// The maximum length.
         max: usize,
     },
-    /// A character that names do not have.
+    /// The name contains a character that is not allowed.
     #[error("{name:?} has the character {found:?}, but names may contain only A-Z a-z 0-9 . / _ %")]
     Character {
-        /// The text.
+        /// The rejected name.
         name: String,
-        /// The first character that does not belong.
+        /// The first invalid character.
         found: char,
     },
-    /// Nothing at all.
+    /// The name is empty.
     #[error("the name is blank")]
     Blank,
 }
 
-/// Whether the byte may stand in an MQ name.
+/// Returns `true` if `byte` is allowed in an MQ name.
 pub const fn is_name_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'/' | b'_' | b'%')
 }
@@ -185,10 +187,10 @@ macro_rules! names {
         pub struct $name(pub Chars<$length>);
 
         impl $name {
-            /// No name: all blanks.
+            /// An all-blank name, which means that no name is set.
             pub const BLANK: Self = Self(Chars::BLANK);
 
-            /// A name from text: not blank, not too long, only name characters.
+            /// Parses a name. It must be non-empty, fit the field, and contain only name characters.
             pub fn new(text: &str) -> Result<Self, NameError> {
                 if text.is_empty() {
                     return Err(NameError::Blank);
@@ -202,18 +204,18 @@ macro_rules! names {
                 Ok(Self(Chars::cut(text)))
             }
 
-            /// Whether there is nothing but blanks.
+            /// Returns `true` if the name contains only blanks.
             pub fn is_blank(&self) -> bool {
                 self.0.is_blank()
             }
 
-            /// Whether every character is a name character and blanks stand at the end only. What comes from the
-            /// wire need not be.
+            /// Returns `true` if the name consists of name characters followed only by blanks. Names decoded
+            /// from the wire may be invalid.
             pub fn is_valid(&self) -> bool {
                 self.0.trimmed().iter().all(|b| is_name_byte(*b))
             }
 
-            /// The name without trailing blanks.
+            /// Returns the name without trailing blanks.
             pub fn trimmed(&self) -> &[u8] {
                 self.0.trimmed()
             }
@@ -254,21 +256,21 @@ macro_rules! names {
 }
 
 names! {
-    /// The name of a queue (48).
+    /// A queue name (48 bytes).
     QName: 48;
-    /// The name of a queue manager (48).
+    /// A queue manager name (48 bytes).
     QMgrName: 48;
-    /// The name of an object whose kind is not known yet (48).
+    /// The name of an object whose type is not known yet (48 bytes).
     ObjectName: 48;
-    /// The name of a channel (20).
+    /// A channel name (20 bytes).
     ChannelName: 20;
 }
 
-/// A user identifier of the descriptor (12).
+/// The user identifier in a message descriptor (12 bytes).
 pub type UserId = Chars<12>;
-/// The name of a putting application (28).
+/// The name of a putting application (28 bytes).
 pub type ApplName = Chars<28>;
-/// A format name (8).
+/// A format name (8 bytes).
 pub type FormatName = Chars<8>;
 
 impl From<ObjectName> for QName {

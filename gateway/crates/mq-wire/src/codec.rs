@@ -1,4 +1,5 @@
-//! Reading and writing of fields: byte order, character set, bounds, and errors that name structure, field and offset.
+//! Reading and writing of fields: byte order, character set, bounds, and errors that name structure, field
+//! and offset.
 
 use std::fmt;
 
@@ -7,25 +8,26 @@ use bytes::{BufMut, BytesMut};
 /// Byte order of the integers of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ByteOrder {
-    /// ByteOrder 1.
+    /// Big-endian; wire value 1.
     Big,
-    /// ByteOrder 2.
+    /// Little-endian; wire value 2.
     Little,
 }
 
-/// A coded character set id. Unknown numbers survive.
+/// A coded character set id. Unknown values are preserved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Ccsid(pub i32);
 
 impl Ccsid {
-    /// MQCCSI_Q_MGR (0): that of the queue manager.
+    /// MQCCSI_Q_MGR (0): the queue manager's character set.
     pub const Q_MGR: Self = Self(0);
     /// ISO 8859-1.
     pub const LATIN_1: Self = Self(819);
     /// UTF-8.
     pub const UTF_8: Self = Self(1208);
 
-    /// Whether names in this character set are EBCDIC (the invariant characters suffice for names).
+    /// Returns `true` if names in this character set are EBCDIC. Names use only the characters that all
+    /// EBCDIC pages share.
     pub const fn is_ebcdic(self) -> bool {
         matches!(self.0, 37 | 273 | 277 | 278 | 280 | 284 | 285 | 297 | 500 | 871 | 1047 | 1140..=1149)
     }
@@ -40,36 +42,38 @@ impl Encoding {
     pub const BIG: Self = Self(0x111);
     /// 546: little-endian integers and decimals, IEEE floats. MQENC_NATIVE of this product on every host.
     pub const LITTLE: Self = Self(0x222);
-    /// What our own structures are written in.
+    /// The encoding in which this product writes its own structures.
     pub const NATIVE: Self = Self::LITTLE;
 
-    /// The byte order of its integers (MQENC_INTEGER_MASK 0x0F: 1 normal, 2 reversed).
+    /// Returns the byte order of integers (MQENC_INTEGER_MASK 0x0F: 1 normal, 2 reversed).
     pub const fn byte_order(self) -> ByteOrder {
         if self.0 & 0x0F == 2 { ByteOrder::Little } else { ByteOrder::Big }
     }
 }
 
-/// How the fields of a structure are coded.
+/// The byte order and character set of a structure's fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Coding {
-    /// Order of integers.
+    /// The byte order of integer fields.
     pub order: ByteOrder,
     /// Character set of character fields.
     pub ccsid: Ccsid,
 }
 
 impl Coding {
-    /// Little-endian, ISO 8859-1: what our queue manager speaks and stores.
+    /// Little-endian and ISO 8859-1, which the embedded queue manager uses on the wire and in storage.
     pub const NATIVE: Self = Self { order: ByteOrder::Little, ccsid: Ccsid::LATIN_1 };
 
-    /// The coding that an MQMD (or a header) announces for what follows it.
+    /// Returns the coding that an MQMD or another header declares for the data that follows it.
     pub const fn of(encoding: Encoding, ccsid: Ccsid) -> Self {
         Self { order: encoding.byte_order(), ccsid }
     }
 
-    /// Returns the coding of the header at the start of `bytes`. Where the header's identifier or version contradicts the
-    /// announced coding, the header decides, for all of its fields. This also covers EBCDIC pages that have no table here:
-    /// they are read as CCSID 500, which has the characters of names at the same code points.
+    /// Returns the coding of the header at the start of `bytes`.
+    ///
+    /// If the header's identifier or version contradicts the declared coding, the detected coding is used for
+    /// all of its fields. This also covers unsupported EBCDIC pages. They are read as CCSID 500, which has
+    /// the name characters at the same code points.
     pub fn of_header(encoding: Encoding, ccsid: Ccsid, bytes: &[u8]) -> Self {
         let ccsid = match bytes.first() {
             Some(b'A'..=b'Z') if ccsid.is_ebcdic() => Ccsid::LATIN_1,
@@ -85,109 +89,110 @@ impl Coding {
     }
 }
 
-/// What a structure's field is and where it lies; see the `FIELDS` of each structure.
+/// The name and position of a field in a structure. See each structure's `FIELDS`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FieldInfo {
-    /// Name as in the declaration.
+    /// The field's name in the structure declaration.
     pub name: &'static str,
     /// Offset from the start of the structure.
     pub offset: usize,
     /// Length in bytes.
     pub length: usize,
-    /// The first version that has it.
+    /// The first version of the structure that has this field.
     pub version: i32,
 }
 
-/// Bytes that cannot be read as what they should be.
+/// The error for input that cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{structure}.{field} at offset {offset}: {kind}")]
 pub struct DecodeError {
-    /// The structure.
+    /// The name of the structure that was being decoded.
     pub structure: &'static str,
-    /// The field.
+    /// The name of the field that was being decoded.
     pub field: &'static str,
-    /// Offset from the start of what was being read.
+    /// The offset from the start of the input.
     pub offset: usize,
-    /// What is wrong.
+    /// The cause of the error.
     pub kind: DecodeErrorKind,
 }
 
-/// What can be wrong with bytes.
+/// The cause of a [`DecodeError`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DecodeErrorKind {
     /// There are fewer bytes than the field needs.
     #[error("needs {needed} bytes, but only {left} are left")]
     Truncated {
-        /// Bytes that the field takes.
+        /// The number of bytes required.
         needed: usize,
-        /// Bytes that are there.
+        /// The number of bytes available.
         left: usize,
     },
-    /// Another structure identifier.
+    /// The structure identifier is not the expected one.
     #[error("structure identifier {found:02X?}")]
     StrucId {
-        /// The four bytes.
+        /// The identifier in the input.
         found: [u8; 4],
     },
-    /// A version that does not exist.
+    /// The structure version is unknown.
     #[error("unknown version {found}")]
     Version {
-        /// The version.
+        /// The version in the input.
         found: i32,
     },
-    /// A code that does not exist, or is not one for this place.
+    /// A code is unknown, or is not allowed in this field.
     #[error("unknown value {found}")]
     Value {
-        /// The code.
+        /// The code in the input.
         found: i32,
     },
-    /// A length that is not a multiple of what it must be.
+    /// A length is not a multiple of the required alignment.
     #[error("length {found} is not a multiple of {of}")]
     Multiple {
-        /// The length.
+        /// The length in the input.
         found: i32,
-        /// Of what.
+        /// The required alignment.
         of: i32,
     },
-    /// Text in a character set that is not known, or bytes that are no text of it.
+    /// Text is in an unsupported character set, or is invalid in its character set.
     #[error("invalid text for character set {}", .ccsid.0)]
     Text {
-        /// The character set.
+        /// The character set of the text.
         ccsid: Ccsid,
     },
-    /// Bytes that belong to nothing.
+    /// The input has unexpected trailing bytes.
     #[error("{left} bytes are left over")]
     Left {
-        /// How many.
+        /// The number of trailing bytes.
         left: usize,
     },
     /// A length or count outside its bounds.
     #[error("value {found} is not between {min} and {max}")]
     Range {
-        /// The value.
+        /// The value in the input.
         found: i64,
-        /// The least.
+        /// The minimum allowed value.
         min: i64,
-        /// The most.
+        /// The maximum allowed value.
         max: i64,
     },
 }
 
-/// A type that is a field of a structure: fixed length, and readable from any that many bytes unless it says no.
+/// A fixed-length field of a wire structure. Any bytes of that length are valid unless [`Field::check`]
+/// rejects them.
 pub trait Field: Sized {
-    /// Its length in bytes.
+    /// The encoded length in bytes.
     const LENGTH: usize;
-    /// Whether these [`Field::LENGTH`] bytes can be read. Nearly every field takes any bytes; a structure within a
-    /// structure does not. The offset of the error is that within the field.
+    /// Validates [`Field::LENGTH`] bytes before they are read. Most fields accept any bytes, but nested
+    /// structures do not. An error's offset is relative to the field.
     fn check(_bytes: &[u8], _coding: Coding) -> Result<(), DecodeError> {
         Ok(())
     }
-    /// Reads it; `bytes` has [`Field::LENGTH`] bytes, which [`Field::check`] has seen.
+    /// Decodes the field from [`Field::LENGTH`] bytes that have passed [`Field::check`].
     fn read(bytes: &[u8], coding: Coding) -> Self;
-    /// Appends it.
+    /// Appends the encoded field to `out`.
     fn write(&self, out: &mut BytesMut, coding: Coding);
-    /// Appends it with the padding that was read, see [`Writer::as_read`].
+    /// Appends the field with its original padding. See [`Writer::as_read`].
     fn write_as_read(&self, out: &mut BytesMut, coding: Coding) {
         self.write(out, coding);
     }
@@ -262,7 +267,8 @@ impl<const N: usize> Field for [u16; N] {
     }
 }
 
-/// A field that must not appear in logs: it is written and compared like what it holds, and shown as nothing.
+/// A field that must not appear in logs. It is encoded and compared like the inner value, but `Debug` redacts
+/// it.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub struct Secret<T>(pub T);
 
@@ -305,7 +311,7 @@ impl Field for Encoding {
     }
 }
 
-/// Reads fields one after the other; each failure says where.
+/// Decodes fields in sequence. Each error identifies the structure, field and offset.
 #[derive(Debug, Clone)]
 pub struct Reader<'a> {
     bytes: &'a [u8],
@@ -314,32 +320,32 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// A reader at the start of `bytes`.
+    /// Creates a reader at the start of `bytes`.
     pub fn new(bytes: &'a [u8], coding: Coding) -> Self {
         Self { bytes, position: 0, coding }
     }
 
-    /// How fields are read.
+    /// Returns the current byte order and character set.
     pub fn coding(&self) -> Coding {
         self.coding
     }
 
-    /// Reads what follows in another coding.
+    /// Changes the coding for subsequent reads.
     pub fn set_coding(&mut self, coding: Coding) {
         self.coding = coding;
     }
 
-    /// Bytes read so far.
+    /// Returns the number of bytes read so far.
     pub fn position(&self) -> usize {
         self.position
     }
 
-    /// What has not been read.
+    /// Returns the unread bytes.
     pub fn rest(&self) -> &'a [u8] {
         &self.bytes[self.position..]
     }
 
-    /// The next `length` bytes.
+    /// Consumes and returns the next `length` bytes.
     pub fn take(
         &mut self,
         structure: &'static str,
@@ -355,7 +361,7 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
-    /// The next field.
+    /// Decodes the next field.
     pub fn field<T: Field>(
         &mut self,
         structure: &'static str,
@@ -367,7 +373,7 @@ impl<'a> Reader<'a> {
         Ok(T::read(bytes, coding))
     }
 
-    /// A structure identifier, which is in the character set of the coding.
+    /// Consumes the structure identifier `id`, which may be in the reader's character set or in ASCII.
     pub fn struc_id(&mut self, structure: &'static str, id: [u8; 4]) -> Result<(), DecodeError> {
         let start = self.clone();
         let found: crate::Chars<4> = self.field(structure, "StrucId")?;
@@ -375,7 +381,7 @@ impl<'a> Reader<'a> {
             return Ok(());
         }
         let raw: [u8; 4] = start.clone().field(structure, "StrucId")?;
-        // IBM's client writes names in the EBCDIC of its queue manager, and identifiers in ASCII all the same.
+        // IBM's client writes identifiers in ASCII even when it writes names in its queue manager's EBCDIC.
         if raw == id {
             return Ok(());
         }
@@ -383,12 +389,12 @@ impl<'a> Reader<'a> {
         Err(self.error(structure, "StrucId", DecodeErrorKind::StrucId { found: raw }))
     }
 
-    /// Whether the structure with this identifier comes next.
+    /// Returns `true` if the next bytes are the structure identifier `id`.
     pub fn at_struc_id(&self, id: [u8; 4]) -> bool {
         self.clone().struc_id("", id).is_ok()
     }
 
-    /// An error at the place that has been reached.
+    /// Creates an error at the current position.
     pub fn error(&self, structure: &'static str, field: &'static str, kind: DecodeErrorKind) -> DecodeError {
         DecodeError { structure, field, offset: self.position, kind }
     }
@@ -402,23 +408,24 @@ pub struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    /// A writer at the end of `out`.
+    /// Creates a writer that appends to `out`.
     pub fn new(out: &'a mut BytesMut, coding: Coding) -> Self {
         Self { out, coding, as_read: false }
     }
 
-    /// A writer at the end of `out` that pads character fields as they were padded when they were read: with the
-    /// zeros that some clients send. [`Writer::new`] pads with blanks, as queue managers do.
+    /// Creates a writer that keeps the original padding of character fields, including the zeros that some
+    /// clients send. [`Writer::new`] pads with blanks, as queue managers do.
     pub fn as_read(out: &'a mut BytesMut, coding: Coding) -> Self {
         Self { out, coding, as_read: true }
     }
 
-    /// A writer of the same kind at the end of another buffer, for structures that are cut or measured.
+    /// Creates a writer with the same settings for another buffer. Use it for a structure that must be
+    /// truncated or measured before it is written.
     pub fn beside<'b>(&self, out: &'b mut BytesMut) -> Writer<'b> {
         Writer { out, coding: self.coding, as_read: self.as_read }
     }
 
-    /// How fields are written.
+    /// Returns the byte order and character set used for writing.
     pub fn coding(&self) -> Coding {
         self.coding
     }
@@ -432,7 +439,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Appends bytes as they are.
+    /// Appends bytes without conversion.
     pub fn raw(&mut self, bytes: &[u8]) {
         self.out.put_slice(bytes);
     }

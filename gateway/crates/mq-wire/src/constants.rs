@@ -1,4 +1,4 @@
-//! Families of codes. The sentences say what a person can do about it.
+//! Families of MQ codes. Each code has a description, which suggests a remedy where there is one.
 
 mod feedback;
 mod format;
@@ -29,7 +29,7 @@ constants! {
 }
 
 constants! {
-    /// A persistence.
+    /// A message persistence setting.
     pub struct Persistence, "MQPER_" {
         NOT_PERSISTENT = 0, "lost when the queue manager restarts";
         PERSISTENT = 1, "survives restarts";
@@ -39,7 +39,7 @@ constants! {
 }
 
 constants! {
-    /// A kind of application.
+    /// An application type.
     pub struct ApplType, "MQAT_" {
         UNKNOWN = -1, "not known";
         NO_CONTEXT = 0, "no context";
@@ -78,7 +78,7 @@ constants! {
 }
 
 constants! {
-    /// A type of object.
+    /// An object type.
     pub struct ObjectType, "MQOT_" {
         Q = 1, "queue";
         NAMELIST = 2, "namelist";
@@ -159,7 +159,7 @@ mod tests {
     use std::collections::BTreeSet;
     use std::fmt::Debug;
 
-    /// Every number stands once, with a name and a sentence of its own length.
+    /// Asserts that every code has a unique number, a unique name and a non-empty description.
     fn check<T: Copy + Ord + Debug>(
         all: &[T],
         name: fn(T) -> Option<&'static str>,

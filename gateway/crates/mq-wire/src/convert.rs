@@ -1,11 +1,13 @@
-//! MQGMO_CONVERT: a whole message as the getter wants it (the IBM MQ reference, MQGET, "Data conversion").
+//! Message conversion for MQGMO_CONVERT (see MQGET, "Data conversion", in the IBM MQ reference).
 //!
-//! A message is a chain of headers, each of which describes what follows it, and then data. Each part goes to the wanted
-//! form from its own; what cannot be converted stays as it is with all that follows it, and the header in front of it (or
-//! the message descriptor) describes it as it was. Message properties are no concern of this: take them out first
-//! (`deliver`), as a queue manager does.
+//! A message is a chain of headers followed by data, and each header describes the part after it. Each part
+//! is converted from its own encoding and character set to the requested ones. If a part cannot be converted,
+//! it and all later parts are left unchanged, and the preceding header (or the message descriptor) keeps its
+//! original description. Message properties are not handled here. Remove them first with `deliver`, as a
+//! queue manager does.
 //!
-//! Left to the caller: cutting what does not fit the buffer, and the completion code (a reason here is a warning).
+//! The caller must truncate data that exceeds the buffer, and set the completion code. Any reason returned
+//! here is a warning.
 
 mod between;
 mod ims;
@@ -24,75 +26,76 @@ use self::layout::{HEADERS, Header, Length, More};
 use self::pcf::Strings;
 use crate::{ByteOrder, Ccsid, EbcdicNewline, Encoding, FormatName, Mqmd, Mqxqh, Reader, Reason};
 
-/// What a message descriptor or a header says of the data that follows it.
+/// The format, encoding and character set that a message descriptor or header declares for the data after it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Described {
-    /// What it is.
+    /// The format of the data.
     pub format: FormatName,
-    /// How its numbers are laid out.
+    /// The encoding of numbers in the data.
     pub encoding: Encoding,
-    /// The character set of its text.
+    /// The character set of text in the data.
     pub ccsid: Ccsid,
 }
 
 impl Described {
-    /// What this descriptor says.
+    /// Returns the description in `md`.
     pub fn by(md: &Mqmd) -> Self {
         Self { format: md.format, encoding: md.encoding, ccsid: md.ccsid }
     }
 
-    /// Puts it into a descriptor.
+    /// Copies this description into `md`.
     pub fn describe_in(self, md: &mut Mqmd) {
         (md.format, md.encoding, md.ccsid) = (self.format, self.encoding, self.ccsid);
     }
 }
 
-/// How a message is wanted.
+/// The target and options of a message conversion.
 #[derive(Debug, Clone, Copy)]
 pub struct Wanted {
-    /// Encoding of the descriptor that the getter gave.
+    /// The requested encoding, from the descriptor passed to MQGET.
     pub encoding: Encoding,
-    /// Character set of that descriptor; 0 is that of the queue manager.
+    /// The requested character set, from the descriptor passed to MQGET. 0 selects the queue manager's.
     pub ccsid: Ccsid,
-    /// The queue manager's own.
+    /// The queue manager's character set.
     pub q_mgr_ccsid: Ccsid,
-    /// Bytes that the getter has room for.
+    /// The size of the application's buffer in bytes.
     pub buffer_length: usize,
-    /// Whether it takes a part of what does not fit (MQGMO_ACCEPT_TRUNCATED_MSG).
+    /// Whether the application accepts a truncated message (MQGMO_ACCEPT_TRUNCATED_MSG).
     pub accept_truncated: bool,
-    /// What becomes of EBCDIC newlines.
+    /// How EBCDIC newlines are converted.
     pub newline: EbcdicNewline,
 }
 
-/// A message as it is returned.
+/// The result of [`convert_message`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Converted {
-    /// What the descriptor says of it.
+    /// The description to return in the message descriptor.
     pub described: Described,
-    /// The data; the same bytes if nothing had to be changed.
+    /// The converted data. It shares the input buffer if nothing changed.
     pub data: Bytes,
-    /// What went wrong, with MQCC_WARNING; MQRC_NONE if nothing did.
+    /// The reason to return with MQCC_WARNING, or MQRC_NONE on success.
     pub warning: Reason,
 }
 
-/// The message as it is wanted, as far as it can be.
+/// Converts as much of a message as possible to the requested encoding and character set.
 ///
-/// - What is in the wanted form already stays as it is, without a copy and without a look at whether it is valid. An empty
-///   message does too, and keeps its description.
-/// - MQFMT_NONE and formats that no queue manager knows are not converted: 2110.
-/// - Headers need a character set of one byte a character (or UTF-8). Where UTF-16 is wanted they go to that of the
-///   queue manager, in its encoding, and only the data to UTF-16: 2272.
-/// - What would not fit the buffer, and did before, is returned as it was: 2120. With `accept_truncated` it is for the
-///   caller to cut.
-/// - Characters that the target has not got become its substitution character, without a warning.
-/// - A header that is damaged, or data that does not follow its format: 2110, from there on all stays as it is.
+/// - Data that is already in the requested form is neither copied nor validated. An empty message is also
+///   returned unchanged, and keeps its description.
+/// - MQFMT_NONE and formats that are not built in are not converted (reason 2110).
+/// - Headers require a single-byte character set or UTF-8. If UTF-16 is requested, headers are converted to
+///   the queue manager's character set and encoding, and only the data to UTF-16 (reason 2272).
+/// - If the message fits the buffer before conversion but not after, it is returned unconverted (reason
+///   2120). With `accept_truncated` it is converted, and the caller truncates it.
+/// - Characters that the target lacks become its substitution character, without a warning.
+/// - A malformed header, or data that does not match its format, is left unchanged together with everything
+///   after it (reason 2110).
 pub fn convert_message(of: Described, data: &Bytes, wanted: &Wanted) -> Converted {
     let converted = walk(of, data, wanted);
     let warning = if is_damage(converted.warning) { Reason::FORMAT_ERROR } else { converted.warning };
     Converted { warning, ..converted }
 }
 
-/// Reasons that say which structure is damaged.
+/// Returns `true` if `reason` reports a specific malformed structure.
 fn is_damage(reason: Reason) -> bool {
     const COMMANDS: [Reason; 3] = [Reason::PCF_ERROR, Reason::TM_ERROR, Reason::RFH_STRING_ERROR];
     COMMANDS.contains(&reason) || HEADERS.iter().any(|header| header.error == reason)
@@ -119,42 +122,43 @@ fn walk(of: Described, data: &Bytes, wanted: &Wanted) -> Converted {
     Converted { described, data: Bytes::from(out), warning }
 }
 
-/// MQCCSI_Q_MGR is that of the queue manager.
+/// Resolves MQCCSI_Q_MGR to the queue manager's character set.
 fn own(ccsid: Ccsid, wanted: &Wanted) -> Ccsid {
     if ccsid == Ccsid::Q_MGR { wanted.q_mgr_ccsid } else { ccsid }
 }
 
-/// A message on its way from part to part.
+/// The state of a conversion that proceeds through a message one part at a time.
 struct Walk<'a> {
     data: &'a [u8],
     wanted: &'a Wanted,
     target: Form,
-    /// How much of the data is done.
+    /// The number of input bytes processed.
     at: usize,
-    /// What has become of that; none as long as nothing changed.
+    /// The output so far, or `None` while it is identical to the input.
     out: Option<Vec<u8>>,
-    /// What the descriptor says.
+    /// The description of the first part, which is returned in the message descriptor.
     first: Described,
-    /// The header before the part that comes next.
+    /// The header that precedes the next part.
     header: Option<Before>,
-    /// The state before headers that cannot describe what follows them.
+    /// The state to restore on failure. It is saved before headers that cannot describe the following part
+    /// separately.
     undo: Option<Undo>,
-    /// Whether headers went to the queue manager's form instead.
+    /// Whether headers were converted to the queue manager's form instead of the requested one.
     partial: bool,
 }
 
-/// The header before a part.
+/// The header that precedes, and therefore describes, the current part.
 #[derive(Clone, Copy)]
 struct Before {
-    /// Where in the result its description of the part is.
+    /// The output offset of the header's Encoding field, which starts the description.
     next: usize,
-    /// Its form in the result.
+    /// The header's own encoding and character set in the output.
     form: Form,
-    /// The character set that it gives for the part, as it stands there.
+    /// The raw value of the header's CodedCharSetId field.
     ccsid: Ccsid,
-    /// What that means.
+    /// The description of the part, with special CCSID values resolved.
     described: Described,
-    /// Whether the description is not used.
+    /// Whether the part inherits the header's form, so that the description fields are unused.
     passes_form_on: bool,
 }
 
@@ -191,7 +195,7 @@ impl Walk<'_> {
         if self.partial { Reason::PARTIALLY_CONVERTED } else { Reason::NONE }
     }
 
-    /// The rest stays as it is.
+    /// Stops converting, so that the remaining parts stay unchanged, and returns `reason`.
     fn failed(&mut self, described: Described, reason: Reason) -> Reason {
         if let Some(undo) = self.undo.take() {
             (self.at, self.first, self.header) = (undo.at, undo.first, undo.header);
@@ -206,14 +210,15 @@ impl Walk<'_> {
         reason
     }
 
-    /// Converts a header and says what follows it; nothing if that cannot be known.
+    /// Converts one header and returns the description of the next part, or `None` if it cannot be
+    /// determined.
     fn header(&mut self, header: &'static Header, described: Described) -> Result<Option<Described>, Reason> {
         let from = Form { encoding: described.encoding, ccsid: described.ccsid };
         let to = self.header_target(header)?;
         let rest = &self.data[self.at..];
         let length = match self.measure(header, from) {
             Ok(length) => length,
-            // What needs no conversion is nobody's business.
+            // A malformed header is not an error if it needs no conversion.
             Err(_) if from == to => return Ok(None),
             Err(reason) => return Err(reason),
         };
@@ -261,21 +266,21 @@ impl Walk<'_> {
         Ok(Some(resolved))
     }
 
-    /// The form that headers go to.
+    /// Returns the encoding and character set that `header` is converted to.
     fn header_target(&self, header: &Header) -> Result<Form, Reason> {
         if !self.target.ccsid.is_utf_16() {
             return Ok(self.target);
         }
-        // What follows such a header has its form, and could not be UTF-16.
+        // The data after such a header shares the header's form, so it cannot be UTF-16.
         ensure(!header.passes_form_on, Reason::TARGET_CCSID_ERROR)?;
         Ok(Form { encoding: Encoding::NATIVE, ccsid: self.wanted.q_mgr_ccsid })
     }
 
-    /// The length of the header that comes next, if it is one.
+    /// Validates the next header and returns its length.
     fn measure(&self, header: &Header, from: Form) -> Result<usize, Reason> {
         ensure(!from.ccsid.is_utf_16(), Reason::SOURCE_CCSID_ERROR)?;
         let rest = &self.data[self.at..];
-        // An ASCII header that is announced as EBCDIC would be converted to garbage.
+        // An ASCII header that is declared as EBCDIC would be converted to garbage.
         let own = crate::Coding::of_header(from.encoding, from.ccsid, rest);
         ensure(own.ccsid.is_ebcdic() || !from.ccsid.is_ebcdic(), header.error)?;
         let mut reader = Reader::new(rest, from.coding());
@@ -300,7 +305,7 @@ impl Walk<'_> {
         Ok(length)
     }
 
-    /// Converts what follows the last header.
+    /// Converts the data after the last header.
     fn body(&mut self, described: Described) -> Result<(), Reason> {
         let from = Form { encoding: described.encoding, ccsid: described.ccsid };
         if from == self.target {
@@ -346,18 +351,19 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// The result so far, from now on in memory of its own.
+    /// Returns the output buffer. The first call copies the input processed so far.
     fn out(&mut self) -> &mut Vec<u8> {
         self.out.get_or_insert_with(|| self.data[..self.at].to_vec())
     }
 
-    /// Says of the part that comes next, or has just been converted, in which form it is.
+    /// Records the form of the current part in the preceding header, or in the descriptor if there is no
+    /// header.
     fn describe(&mut self, described: Described) {
         let Some(header) = self.header else {
             self.first = described;
             return;
         };
-        // A reserved field stays as it is.
+        // This header's description fields are reserved and must not change.
         if header.passes_form_on {
             return;
         }
@@ -384,7 +390,8 @@ impl Walk<'_> {
     }
 }
 
-/// What a header says of what follows it. It is as long as its version says, so all of that is there.
+/// Reads a header's description of the next part. The header's length has been validated, so the fields are
+/// present.
 fn next_of(header: &Header, bytes: &[u8], from: Form) -> Described {
     let mut reader = Reader::new(bytes.get(header.next..).unwrap_or_default(), from.coding());
     Described {
@@ -394,7 +401,7 @@ fn next_of(header: &Header, bytes: &[u8], from: Form) -> Described {
     }
 }
 
-/// Converts a header that has been measured.
+/// Converts a header that `measure` has validated.
 fn convert_header(header: &Header, bytes: &[u8], between: &Between, out: &mut Vec<u8>) -> Result<(), Reason> {
     let start = out.len();
     let fixed = match header.length {

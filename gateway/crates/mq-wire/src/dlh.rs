@@ -4,14 +4,14 @@ use crate::constants::{ApplType, Reason};
 use crate::{ApplName, Ccsid, Chars, Encoding, FormatName, QMgrName, QName};
 
 wire_struct! {
-    /// The dead-letter header: why a message is here and where it should have gone.
+    /// The dead-letter header, which records a message's intended destination and why it was not delivered.
     pub struct Mqdlh, "MQDLH", id b"DLH ", initial version 1 {
         version 1, length 172 {
-            /// Why: a reason or a feedback code.
+            /// The reason or feedback code that explains why the message was dead-lettered.
             reason: Reason = Reason::NONE,
-            /// The queue it was meant for.
+            /// The original destination queue.
             dest_q_name: QName = QName::BLANK,
-            /// The queue manager it was meant for.
+            /// The original destination queue manager.
             dest_q_mgr_name: QMgrName = QMgrName::BLANK,
             /// Encoding of the data that follows.
             encoding: Encoding = Encoding(0),
@@ -19,9 +19,9 @@ wire_struct! {
             ccsid: Ccsid = Ccsid(0),
             /// Format of the data that follows.
             format: FormatName = Chars::BLANK,
-            /// Kind of the application that put it here.
+            /// The type of the application that dead-lettered the message.
             put_appl_type: ApplType = ApplType::NO_CONTEXT,
-            /// Name of the application that put it here.
+            /// The name of the application that dead-lettered the message.
             put_appl_name: ApplName = Chars::BLANK,
             /// Date of the put, `YYYYMMDD`, GMT.
             put_date: Chars<8> = Chars::BLANK,

@@ -1,5 +1,5 @@
-//! What a fuzzer calls with any bytes: nothing here may panic, whatever they are, except when what was read does not
-//! come back from what was written.
+//! Fuzzing entry points. Each accepts arbitrary bytes, and must panic only if a checked property, such as a
+//! round trip, is violated.
 
 mod seeds;
 
@@ -15,7 +15,7 @@ use crate::{
     encode_text, properties_length, properties_of, rfh2_of, without_properties,
 };
 
-/// Bytes from a socket: header, body, and the body again from what is written of it.
+/// Decodes the bytes as a segment, and checks that the body round-trips.
 pub fn segment(bytes: &[u8]) {
     let Ok(Some((header, length))) = SegmentHeader::peek(bytes, 32_766) else { return };
     let Some(body) = bytes.get(header.length()..length) else { return };
@@ -30,12 +30,13 @@ pub fn segment(bytes: &[u8]) {
     }
 }
 
-/// Bytes as every structure and body in every coding; each that can be read comes back from what is written of it.
+/// Decodes the bytes as every structure and body in every coding, and checks that each result round-trips.
 pub fn structures(bytes: &[u8]) {
     for sample in all_samples() {
         for coding in CODINGS {
             let Ok(once) = (sample.decode)(bytes, coding) else { continue };
-            // These two may end within a name. If the name was not valid UTF-8 it grows, and the end then splits a character.
+            // ID and UID may end in the middle of a name. A name that is invalid UTF-8 grows when it is
+            // encoded, so the structure can then end in the middle of a character.
             if matches!(sample.name, "ID" | "UID")
                 && coding.ccsid == Ccsid::UTF_8
                 && matches!(once.last(), Some(0xC2 | 0xC3))
@@ -51,7 +52,7 @@ pub fn structures(bytes: &[u8]) {
     }
 }
 
-/// Bytes as text in every character set known here.
+/// Decodes the bytes as text in a range of character sets, and checks that the text round-trips.
 pub fn text(bytes: &[u8]) {
     for ccsid in [819, 1208, 1200, 367, 437, 850, 923, 1252, 37, 500, 1047, 1141, 0, -1, 943].map(Ccsid) {
         if let Some(text) = decode_text(bytes, ccsid) {
@@ -60,15 +61,15 @@ pub fn text(bytes: &[u8]) {
     }
 }
 
-/// Bytes as a message of every format, converted.
+/// Converts the bytes as a message of every format.
 pub fn conversion(bytes: &[u8]) {
     for format in FormatName::BUILT_IN.iter().chain([&FormatName::NONE]) {
         conversion_of(*format, bytes);
     }
 }
 
-/// Bytes as a message of this format, converted. Without a warning, what came out and goes out again in the same form is
-/// the same; in any case it is at most as much longer as text can become.
+/// Converts the bytes as a message of `format`. Checks that growth is bounded, and that a conversion without
+/// a warning is idempotent.
 pub fn conversion_of(format: FormatName, bytes: &[u8]) {
     const NUMBERS: [(Encoding, Encoding); 3] = [
         (Encoding::BIG, Encoding::LITTLE),
@@ -100,7 +101,8 @@ pub fn conversion_of(format: FormatName, bytes: &[u8]) {
     }
 }
 
-/// Bytes as a message with properties: what is taken out of it once is all, and comes back when it is put in front.
+/// Parses the bytes as a message with properties. Checks that one pass removes all properties, and that none
+/// is lost when they are added back.
 pub fn properties(bytes: &[u8]) {
     let data = Bytes::copy_from_slice(bytes);
     for coding in CODINGS {
@@ -124,8 +126,8 @@ pub fn properties(bytes: &[u8]) {
     }
 }
 
-/// Bytes as a command, an answer or an event in every coding: what can be read is the same when it is written and read
-/// again, and an error lies within the bytes.
+/// Decodes the bytes as a PCF message in every coding. Checks that the message round-trips, or that the
+/// error's offset is within the input.
 pub fn commands(bytes: &[u8]) {
     for coding in CODINGS {
         match Message::decode(coding, bytes) {

@@ -1,4 +1,4 @@
-//! Identifiers of the message descriptor: bytes without meaning to us.
+//! Opaque fixed-length identifiers, such as those in the message descriptor.
 
 use std::fmt;
 
@@ -13,15 +13,15 @@ macro_rules! ids {
         pub struct $name(pub [u8; $length]);
 
         impl $name {
-            /// All zeros: none.
+            /// All zeros, which means that there is no identifier.
             pub const NONE: Self = Self([0; $length]);
 
-            /// Whether it is all zeros.
+            /// Returns `true` if the identifier is all zeros.
             pub fn is_none(&self) -> bool {
                 *self == Self::NONE
             }
 
-            /// The id that a text of hexadecimal digits says; shorter ones are padded with zeros.
+            /// Parses a hexadecimal string. Short input is padded with zeros.
             pub fn from_hex(text: &str) -> Option<Self> {
                 let mut bytes = [0; $length];
                 hex::decode_to_slice(text, bytes.get_mut(..text.len() / 2)?).ok()?;
@@ -60,17 +60,17 @@ macro_rules! ids {
 }
 
 ids! {
-    /// Message identifier (24).
+    /// A message identifier (24 bytes).
     MsgId: 24;
-    /// Correlation identifier (24).
+    /// A correlation identifier (24 bytes).
     CorrelId: 24;
-    /// Group identifier (24).
+    /// A group identifier (24 bytes).
     GroupId: 24;
-    /// Accounting token (32).
+    /// An accounting token (32 bytes).
     AccountingToken: 32;
-    /// Message token (16).
+    /// A message token (16 bytes).
     MsgToken: 16;
-    /// Logical unit of work of a batch on a message channel (8).
+    /// The logical unit of work identifier of a batch on a message channel (8 bytes).
     Luwid: 8;
 }
 

@@ -1,14 +1,15 @@
-//! MQ as bytes: structures, constants, names, code pages and transport segments. No I/O, no clock.
+//! Codecs for IBM MQ's wire formats: structures, constants, names, code pages and transport segments. This
+//! crate does no I/O and reads no clock.
 //!
-//! A structure is declared once with [`wire_struct!`] and a family of codes once with [`constants!`]; type, codec,
-//! offsets, defaults and documentation follow from the declaration. What a structure *means* is for the queue
-//! manager and the channels to say; this crate refuses only what cannot be read.
+//! A structure is declared once with [`wire_struct!`], and a family of codes once with [`constants!`]. The
+//! type, codec, offsets, defaults and documentation are generated from the declaration. This crate rejects
+//! only input that it cannot decode. Semantic validation is left to the queue manager and the channels.
 //!
-//! From a socket: [`SegmentHeader::peek`] cuts segments out of the stream, the channel joins those of one call,
-//! [`Body::decode`] reads the joined body, and [`Call`] has the call's structures. The way back is [`Body::encode`]
-//! (or that of the structure) and [`encode_segment`].
+//! When receiving, [`SegmentHeader::peek`] splits the byte stream into segments, the channel reassembles the
+//! segments of one call, and [`Body::decode`] decodes the result. [`Call`] holds the structures of an MQI
+//! call. When sending, use [`Body::encode`] (or the structure's own `encode`) and then [`encode_segment`].
 //!
-//! Commands, their answers and events, which are the data of messages, have a module of their own: [`pcf`].
+//! PCF commands, responses and events are carried as message data, and are in the [`pcf`] module.
 
 #[macro_use]
 mod macros;

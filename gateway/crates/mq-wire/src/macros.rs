@@ -1,11 +1,13 @@
-//! The declarations from which everything else follows: [`wire_struct!`] for structures with a version,
-//! [`sized_struct!`] for those whose length tells what they hold, [`constants!`] for
-//! families of codes and `flags!` for bit sets.
+//! The macros that generate this crate's wire types: [`wire_struct!`] for versioned structures,
+//! [`sized_struct!`] for structures whose length determines their fields, [`constants!`] for families of
+//! codes, and `flags!` for bit sets.
 
-/// Declares an MQ structure with identifier, versions, fields and defaults, like the table in the manual.
+/// Declares an MQ structure from its identifier, versions, fields and defaults, as listed in the IBM MQ
+/// reference.
 ///
-/// Gives the type with a `version` field, `Default`, `ID`, `FIELDS` (name, offset, length, version), `length`,
-/// `decode` and `encode`. The declared length of each version is checked against its fields when it is compiled.
+/// Generates a type with a `version` field, `Default`, `ID`, `FIELDS` (name, offset, length, version),
+/// `length`, `decode` and `encode`. The declared length of each version is checked against its fields at
+/// compile time.
 #[macro_export]
 macro_rules! wire_struct {
     (
@@ -19,7 +21,7 @@ macro_rules! wire_struct {
         $(#[$meta])*
         #[derive(Debug, Clone, PartialEq, Eq)]
         pub struct $name {
-            /// Version: which of the fields below are on the wire.
+            /// The structure version, which determines the fields that are encoded.
             pub version: i32,
             $($($(#[$field_meta])* pub $field: $ty,)*)+
         }
@@ -31,13 +33,13 @@ macro_rules! wire_struct {
         }
 
         impl $name {
-            /// The structure's name in the manuals.
+            /// The structure's name in the IBM MQ reference.
             pub const TITLE: &'static str = $title;
             /// The structure identifier.
             pub const ID: [u8; 4] = *$id;
             /// Each version with its length in bytes.
             pub const VERSIONS: &'static [(i32, usize)] = &[$(($version, $length)),+];
-            /// Each field with its place.
+            /// The name, offset, length and first version of each field.
             pub const FIELDS: &'static [$crate::FieldInfo] = &{
                 const COUNT: usize = 2 $($(+ { let _ = stringify!($field); 1 })*)+;
                 let mut fields = [$crate::FieldInfo { name: "StrucId", offset: 0, length: 4, version: 0 }; COUNT];
@@ -57,7 +59,8 @@ macro_rules! wire_struct {
                 fields
             };
 
-            /// The length of a version; of the newest one for a version that is not known.
+            /// Returns the encoded length of `version`. An unknown version gets the length of the nearest
+            /// known one.
             pub fn length(version: i32) -> usize {
                 let mut length = 0;
                 for (known, bytes) in Self::VERSIONS {
@@ -68,7 +71,7 @@ macro_rules! wire_struct {
                 length
             }
 
-            /// Reads the structure, whatever its version.
+            /// Decodes any known version of the structure.
             pub fn decode(reader: &mut $crate::Reader<'_>) -> Result<Self, $crate::DecodeError> {
                 reader.struc_id($title, Self::ID)?;
                 let at_version = reader.clone();
@@ -97,12 +100,12 @@ macro_rules! wire_struct {
     };
 }
 
-/// Declares a structure that grew over the levels of the protocol without a version that could be trusted: what is
-/// there is told by its length. Fields beyond the end read as zeros, bytes beyond the last known
-/// field are kept; both come out again as they came in.
+/// Declares a structure that gained fields across protocol levels and has no reliable version, so its length
+/// determines which fields are present. Missing fields decode as zeros, and bytes after the last known field
+/// are kept. Encoding reproduces the original length and trailing bytes.
 ///
-/// Gives the type with `length` (bytes of the known part) and `tail` (what follows it), `Default` (whole length),
-/// `ID`, `LEAST`, `WHOLE`, `FIELDS`, `decode` and `encode`.
+/// Generates a type with `length` (the length of the known part), `tail` (the bytes after it), `Default`
+/// (with all fields), `ID`, `LEAST`, `WHOLE`, `FIELDS`, `decode` and `encode`.
 #[macro_export]
 macro_rules! sized_struct {
     (
@@ -114,10 +117,11 @@ macro_rules! sized_struct {
         $(#[$meta])*
         #[derive(Debug, Clone, PartialEq, Eq)]
         pub struct $name {
-            /// Bytes on the wire, identifier included, without `tail`: which of the fields below are there.
+            /// The encoded length, including the identifier but not `tail`. It determines which fields are
+            /// present.
             pub length: usize,
             $($(#[$field_meta])* pub $field: $ty,)*
-            /// What follows the last field known here.
+            /// The bytes after the last known field.
             pub tail: bytes::Bytes,
         }
 
@@ -128,15 +132,15 @@ macro_rules! sized_struct {
         }
 
         impl $name {
-            /// The structure's name in the manuals.
+            /// The structure's name in the IBM MQ reference.
             pub const TITLE: &'static str = $title;
             /// The structure identifier.
             pub const ID: [u8; 4] = *$id;
-            /// The shortest form.
+            /// The minimum length in bytes.
             pub const LEAST: usize = $least;
-            /// The form with every field known here.
+            /// The length in bytes with all known fields.
             pub const WHOLE: usize = $whole;
-            /// Each field with its place.
+            /// The name, offset and length of each field.
             pub const FIELDS: &'static [$crate::FieldInfo] = &{
                 const COUNT: usize = 1 $(+ { let _ = stringify!($field); 1 })*;
                 let mut fields = [$crate::FieldInfo { name: "StrucId", offset: 0, length: 4, version: 0 }; COUNT];
@@ -153,7 +157,7 @@ macro_rules! sized_struct {
                 fields
             };
 
-            /// Reads the structure from the next `length` bytes, of which it must have at least [`Self::LEAST`].
+            /// Decodes the structure from the next `length` bytes. `length` must be at least [`Self::LEAST`].
             pub fn decode(reader: &mut $crate::Reader<'_>, length: usize) -> Result<Self, $crate::DecodeError> {
                 let start = reader.clone();
                 reader.struc_id($title, Self::ID)?;
@@ -177,7 +181,7 @@ macro_rules! sized_struct {
                 })
             }
 
-            /// Appends as many bytes of the structure as its `length` says, then the tail.
+            /// Appends the first `length` bytes of the structure, followed by `tail`.
             pub fn encode(&self, writer: &mut $crate::Writer<'_>) {
                 let mut whole = bytes::BytesMut::with_capacity(Self::WHOLE);
                 let mut fields = writer.beside(&mut whole);
@@ -190,9 +194,11 @@ macro_rules! sized_struct {
     };
 }
 
-/// Declares a family of codes: value, name, sentence. A newtype with constants, so that unknown values survive.
-/// The number is an `i32` unless the declaration says another type: `pub struct SegmentType(u8), ...`. Where one field
-/// holds codes of more than one prefix, a block for each stands behind the other.
+/// Declares a family of codes, each with a name, value and description.
+///
+/// Generates a newtype with associated constants, so that unknown values are preserved. The value is an `i32`
+/// unless the declaration specifies another type, as in `pub struct SegmentType(u8), ...`. If the codes have
+/// several prefixes, write one block for each prefix.
 #[macro_export]
 macro_rules! constants {
     (
@@ -221,7 +227,7 @@ macro_rules! constants {
             /// Every known code.
             pub const ALL: &'static [Self] = &[$($(Self::$constant),+),+];
 
-            /// The name in the manuals, of a known code.
+            /// Returns the code's name in the IBM MQ reference, or `None` for an unknown code.
             pub const fn name(self) -> Option<&'static str> {
                 match self.0 {
                     $($($value => Some(concat!($prefix, stringify!($constant))),)+)+
@@ -229,7 +235,7 @@ macro_rules! constants {
                 }
             }
 
-            /// What a known code means.
+            /// Returns the code's description, or `None` for an unknown code.
             pub const fn meaning(self) -> Option<&'static str> {
                 match self.0 {
                     $($($value => Some($meaning),)+)+
@@ -265,7 +271,7 @@ macro_rules! constants {
     };
 }
 
-/// Declares bit sets of one or more bytes; unknown bits survive.
+/// Declares bit sets of one or more bytes. Unknown bits are preserved.
 macro_rules! flags {
     ($($(#[doc = $name_doc:literal])* $name:ident($repr:ty) {
         $($(#[doc = $doc:literal])* $flag:ident = $value:literal;)+
@@ -280,13 +286,13 @@ macro_rules! flags {
         }
 
         impl $name {
-            /// The bits that have no name here.
+            /// Returns the set bits that have no name.
             pub fn unknown(self) -> $repr {
                 self.bits() & !(0 $(| $value)+)
             }
 
-            /// As few names as say which bits are set, without the prefix that the manuals give them: an option that
-            /// includes another one stands for both.
+            /// Returns the shortest list of names that covers the known set bits, without their MQ prefix. If
+            /// one option includes another, only the broader one is listed.
             pub fn names(self) -> Vec<&'static str> {
                 let mut known = [$(($value, stringify!($flag))),+];
                 known.sort_by_key(|(bits, _): &($repr, _)| std::cmp::Reverse(bits.count_ones()));

@@ -9,41 +9,41 @@ wire_struct! {
     /// The message descriptor.
     pub struct Mqmd, "MQMD", id b"MD  ", initial version 1 {
         version 1, length 324 {
-            /// Reports wanted, and how their ids are made.
+            /// The requested reports, and how their identifiers are set.
             report: ReportOptions = ReportOptions::empty(),
             /// Request, reply, report or datagram.
             msg_type: MsgType = MsgType::DATAGRAM,
-            /// Tenths of a second that are left; -1 is unlimited.
+            /// The remaining lifetime in tenths of a second; -1 is unlimited.
             expiry: i32 = -1,
             /// Feedback or reason code of a report.
             feedback: Feedback = Feedback::NONE,
-            /// How numbers in the data are laid out.
+            /// The encoding of numbers in the data.
             encoding: Encoding = Encoding::NATIVE,
-            /// Character set of the data; 0 is that of the queue manager.
+            /// The character set of the data; 0 selects the queue manager's.
             ccsid: Ccsid = Ccsid::Q_MGR,
-            /// What the data is.
+            /// The format of the data.
             format: FormatName = Chars::BLANK,
-            /// 0 to 9; -1 takes the queue's default.
+            /// The priority from 0 to 9; -1 selects the queue's default.
             priority: i32 = -1,
-            /// Whether it survives a restart.
+            /// Whether the message survives a restart.
             persistence: Persistence = Persistence::AS_Q_DEF,
-            /// Message identifier; none lets the queue manager make one.
+            /// The message identifier. If it is [`MsgId::NONE`], the queue manager generates one.
             msg_id: MsgId = MsgId::NONE,
             /// Correlation identifier.
             correl_id: CorrelId = CorrelId::NONE,
-            /// How often a unit of work that got the message was backed out.
+            /// The number of times that a get of this message was backed out.
             backout_count: i32 = 0,
-            /// Where replies and reports go.
+            /// The queue for replies and reports.
             reply_to_q: QName = QName::BLANK,
             /// The queue manager of `reply_to_q`.
             reply_to_q_mgr: QMgrName = QMgrName::BLANK,
-            /// Who put it.
+            /// The user that put the message.
             user_identifier: UserId = Chars::BLANK,
-            /// Accounting token of the one who put it.
+            /// The accounting token of the putting application.
             accounting_token: AccountingToken = AccountingToken::NONE,
             /// Identity data of the application.
             appl_identity_data: Chars<32> = Chars::BLANK,
-            /// Kind of the putting application.
+            /// The type of the putting application.
             put_appl_type: ApplType = ApplType::NO_CONTEXT,
             /// Name of the putting application.
             put_appl_name: ApplName = Chars::BLANK,
@@ -63,13 +63,13 @@ wire_struct! {
             offset: i32 = 0,
             /// Message flags.
             msg_flags: MessageFlags = MessageFlags::empty(),
-            /// Length of the original message of a segment; -1 undefined.
+            /// The length of the original message that a segment belongs to; -1 if undefined.
             original_length: i32 = -1,
         }
     }
 }
 
-/// So that a descriptor of version 1 can be a field of MQXQH.
+/// Lets a version 1 descriptor be a field of MQXQH.
 impl crate::Field for Mqmd {
     const LENGTH: usize = 324;
 
@@ -84,7 +84,8 @@ impl crate::Field for Mqmd {
     }
 
     fn read(bytes: &[u8], coding: crate::Coding) -> Self {
-        // check() has seen identifier and version, and nothing else of a descriptor can be wrong.
+        // Decoding cannot fail, because `check` has validated the identifier and version, and the other
+        // fields accept any bytes.
         Self::decode(&mut crate::Reader::new(bytes, coding)).unwrap_or_default()
     }
 

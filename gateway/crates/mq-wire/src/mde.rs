@@ -3,7 +3,7 @@
 use crate::{Ccsid, Chars, Encoding, FormatName, GroupId, MessageFlags, Mqmd};
 
 wire_struct! {
-    /// The descriptor extension: what MQMD version 2 has more, in front of the data.
+    /// The descriptor extension, which precedes the data and carries the fields that MQMD version 2 adds.
     pub struct Mqmde, "MQMDE", id b"MDE ", initial version 2 {
         version 2, length 72 {
             /// Always 72.
@@ -14,7 +14,7 @@ wire_struct! {
             ccsid: Ccsid = Ccsid(0),
             /// Format of the data that follows.
             format: FormatName = Chars::BLANK,
-            /// Zero.
+            /// General flags; always zero.
             flags: u32 = 0,
             /// Group identifier.
             group_id: GroupId = GroupId::NONE,
@@ -24,14 +24,14 @@ wire_struct! {
             offset: i32 = 0,
             /// Message flags.
             msg_flags: MessageFlags = MessageFlags::empty(),
-            /// Length of the original message of a segment; -1 undefined.
+            /// The length of the original message that a segment belongs to; -1 if undefined.
             original_length: i32 = -1,
         }
     }
 }
 
 impl Mqmde {
-    /// What a descriptor of version 2 says, for those who have one of version 1 only.
+    /// Builds an extension from a version 2 descriptor, for recipients that use only version 1.
     pub fn of(md: &Mqmd) -> Self {
         Self {
             encoding: md.encoding,

@@ -5,18 +5,18 @@ use bytes::BytesMut;
 use crate::constants::ObjectType;
 use crate::{Chars, Coding, Field, ObjectName, QMgrName, UserId};
 
-/// A variable-length string as the wire describes it. The string itself is not here.
+/// The wire descriptor of a variable-length string. The string itself is stored elsewhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Mqcharv {
-    /// Pointer, of no meaning to the peer.
+    /// A pointer in the sender's memory, which the peer ignores.
     pub pointer: u32,
     /// Offset of the string.
     pub offset: u32,
-    /// Size of the buffer for an answer.
+    /// The size of the buffer for a returned string.
     pub buffer_size: u32,
     /// Length of the string.
     pub length: u32,
-    /// Its character set.
+    /// The character set of the string.
     pub ccsid: u32,
 }
 
@@ -39,51 +39,51 @@ wire_struct! {
     /// The object descriptor.
     pub struct Mqod, "MQOD", id b"OD  ", initial version 1 {
         version 1, length 168 {
-            /// What kind of object is meant.
+            /// The type of the object.
             object_type: ObjectType = ObjectType::Q,
-            /// Its name.
+            /// The name of the object.
             object_name: ObjectName = ObjectName::BLANK,
-            /// Its queue manager; blank is the one connected to.
+            /// The object's queue manager; blank for the connected one.
             object_q_mgr_name: QMgrName = QMgrName::BLANK,
-            /// Name of a dynamic queue to be made of a model queue.
+            /// The name of the dynamic queue to create when opening a model queue.
             dynamic_q_name: ObjectName = ObjectName::BLANK,
-            /// Whose rights to use.
+            /// The user whose authority is used instead of the application's.
             alternate_user_id: UserId = Chars::BLANK,
         }
         version 2, length 200 {
-            /// Object records of a distribution list.
+            /// The number of object records in a distribution list.
             recs_present: i32 = 0,
-            /// Local queues opened.
+            /// The number of local queues opened.
             known_dest_count: i32 = 0,
-            /// Remote queues opened.
+            /// The number of remote queues opened.
             unknown_dest_count: i32 = 0,
-            /// Queues that could not be opened.
+            /// The number of queues that could not be opened.
             invalid_dest_count: i32 = 0,
             /// Offset of the object records.
             object_rec_offset: u32 = 0,
             /// Offset of the response records.
             response_rec_offset: u32 = 0,
-            /// Pointer, of no meaning to the peer.
+            /// A pointer in the sender's memory, which the peer ignores.
             object_rec_ptr: u32 = 0,
-            /// Pointer, of no meaning to the peer.
+            /// A pointer in the sender's memory, which the peer ignores.
             response_rec_ptr: u32 = 0,
         }
         version 3, length 336 {
             /// Security identifier of `alternate_user_id`.
             alternate_security_id: [u8; 40] = [0; 40],
-            /// The queue that was resolved.
+            /// The queue name after name resolution.
             resolved_q_name: ObjectName = ObjectName::BLANK,
-            /// The queue manager that was resolved.
+            /// The queue manager name after name resolution.
             resolved_q_mgr_name: QMgrName = QMgrName::BLANK,
         }
         version 4, length 400 {
             /// Long object name (topics).
             object_string: Mqcharv = Mqcharv::default(),
-            /// Selector.
+            /// The message selector.
             selection_string: Mqcharv = Mqcharv::default(),
             /// Long object name after resolution.
             res_object_string: Mqcharv = Mqcharv::default(),
-            /// Kind of the object that was resolved.
+            /// The object type after name resolution.
             resolved_type: ObjectType = ObjectType(0),
         }
     }

@@ -1,9 +1,9 @@
-//! Programmable command formats: commands, their answers, events, statistics and accounting as messages
-//! (the IBM MQ reference, "Structures for commands and responses"). What a command means, and which
-//! parameters it takes, is for the command server to say.
+//! Programmable command formats (PCF), the message format for commands, responses, events, statistics and
+//! accounting. See "Structures for commands and responses" in the IBM MQ reference. The command server
+//! defines what each command means and which parameters it takes.
 //!
-//! A message is one header and the parameters that it counts. Each parameter is a structure of its own type with its
-//! length in front; a group is followed by the parameters that it counts, which may be groups again:
+//! A message is a header followed by `ParameterCount` parameters. Each parameter is a structure that starts
+//! with its type and length. A group is followed by its members, which may themselves be groups:
 //!
 //! ```text
 //!  MQCFH, 36 bytes: ParameterCount 3
@@ -24,18 +24,18 @@
 //! +------+-------------+-----------+-------+
 //!  MQCFIL                                        (3rd)
 //! +------+-------------+-----------+-------+------------------+
-//! | 5    | StrucLength | Parameter | Count | so many integers |
+//! | 5    | StrucLength | Parameter | Count | Count integers   |
 //! +------+-------------+-----------+-------+------------------+
 //! ```
 //!
-//! All integers are in the byte order of the message, which comes in the [`Coding`] with its character set: both are what
-//! the MQMD (or the header before) says. A string has a character set of its own, or [`Ccsid::DEFAULT`]: that of the
-//! message. Text is a [`String`] here, without the blanks and zeros at its end; it is written as it is, so that what has
-//! to have a fixed length is padded by whoever writes it.
+//! The [`Coding`] gives the message's byte order and character set, as declared by the MQMD or the preceding
+//! header. A string either specifies its own character set, or uses the message's with [`Ccsid::DEFAULT`].
+//! Text is decoded to a [`String`] without trailing blanks and zeros. It is encoded unchanged, so the caller
+//! must pad fixed-length values.
 //!
-//! Lengths and counts are believed only as far as bytes are there: reading takes time and memory in proportion to the
-//! bytes, whatever they say, and groups may be [`NESTING_MAX`] deep. An error has the reason with which a command server
-//! answers, see [`PcfError`].
+//! Lengths and counts in the input are not trusted. Decoding takes time and memory proportional to the input
+//! size, and groups may be nested at most [`NESTING_MAX`] deep. A [`PcfError`] carries the reason code that a
+//! command server returns.
 
 mod command_id;
 mod decode;
@@ -64,28 +64,30 @@ use crate::Coding;
 #[cfg(doc)]
 use crate::{Ccsid, Reason};
 
-/// How many groups may stand in each other when a message is read. MQ's own messages have four (an activity, its
-/// operation, the message, its descriptor).
+/// The maximum nesting depth of groups in a decoded message. MQ's own messages use four levels (activity,
+/// operation, message and descriptor).
 pub const NESTING_MAX: usize = 16;
 
-/// A message: the data of an MQMD with Format MQADMIN, MQEVENT or MQPCF.
+/// A PCF message: the data of a message with the format MQADMIN, MQEVENT or MQPCF.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
-    /// The header. Its ParameterCount is the number of `parameters`, and is not said twice.
+    /// The header. Its ParameterCount is not stored, because it is the length of `parameters`.
     pub header: Header,
-    /// The parameters, in order; members of groups are in their groups.
+    /// The top-level parameters, in order. Each group contains its members.
     pub parameters: Vec<Parameter>,
 }
 
 impl Message {
-    /// Reads a message of any type.
+    /// Decodes a message of any type.
     pub fn decode(coding: Coding, bytes: &[u8]) -> Result<Self, PcfError> {
         Self::decode_if(coding, bytes, |_| Ok(()))
     }
 
-    /// Reads a message as a command server does, which refuses what is no command before it looks at parameters: another
-    /// type ([`Reason::CCF_CFH_TYPE_ERROR`]), and a command that is not in one message, number 1 and the last
-    /// ([`Reason::CCF_CFH_MSG_SEQ_NUMBER_ERR`], [`Reason::CCF_CFH_CONTROL_ERROR`]).
+    /// Decodes a command, validating the header before the parameters as a command server does.
+    ///
+    /// Rejects other message types ([`Reason::CCF_CFH_TYPE_ERROR`]). A command must also be a single message,
+    /// so its sequence number must be 1 ([`Reason::CCF_CFH_MSG_SEQ_NUMBER_ERR`]) and it must be marked as
+    /// last ([`Reason::CCF_CFH_CONTROL_ERROR`]).
     pub fn decode_command(coding: Coding, bytes: &[u8]) -> Result<Self, PcfError> {
         Self::decode_if(coding, bytes, Header::check_command)
     }
@@ -103,8 +105,8 @@ impl Message {
         Ok(Self { header, parameters })
     }
 
-    /// The message as bytes. A character that its character set has not got becomes the substitution character; text in a
-    /// set that is not known here goes to that of the message, or to UTF-8 if that is not known either.
+    /// Encodes the message. Unmappable characters become the substitution character. Text with an unsupported
+    /// character set is written in the message's character set, or in UTF-8 if that is also unsupported.
     pub fn encode(&self, coding: Coding) -> Bytes {
         let mut encoder = Encoder::new(coding);
         encoder.header(&self.header, self.parameters.len());
@@ -112,7 +114,7 @@ impl Message {
         encoder.finish()
     }
 
-    /// The first parameter with this id; not one inside a group.
+    /// Returns the value of the first top-level parameter with this id. Groups are not searched.
     pub fn value(&self, id: impl Into<ParameterId>) -> Option<&ParameterValue> {
         let id = id.into();
         self.parameters.iter().find(|parameter| parameter.id == id).map(|parameter| &parameter.value)

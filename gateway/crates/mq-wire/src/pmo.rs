@@ -7,35 +7,35 @@ wire_struct! {
     /// The put-message options.
     pub struct Mqpmo, "MQPMO", id b"PMO ", initial version 1 {
         version 1, length 128 {
-            /// What to do.
+            /// The option flags.
             options: PutOptions = PutOptions::empty(),
             /// Reserved.
             timeout: i32 = -1,
             /// Handle of the queue whose context is passed on.
             context: i32 = 0,
-            /// Messages sent to local queues.
+            /// The number of messages sent to local queues.
             known_dest_count: i32 = 0,
-            /// Messages sent to remote queues.
+            /// The number of messages sent to remote queues.
             unknown_dest_count: i32 = 0,
-            /// Messages that could not be sent.
+            /// The number of messages that could not be sent.
             invalid_dest_count: i32 = 0,
-            /// The queue that was resolved.
+            /// The queue name after name resolution.
             resolved_q_name: QName = QName::BLANK,
-            /// The queue manager that was resolved.
+            /// The queue manager name after name resolution.
             resolved_q_mgr_name: QMgrName = QMgrName::BLANK,
         }
         version 2, length 152 {
-            /// Put message records of a distribution list.
+            /// The number of put message records in a distribution list.
             recs_present: i32 = 0,
-            /// Which fields the records have.
+            /// Flags for the fields that are present in each put message record.
             put_msg_rec_fields: i32 = 0,
             /// Offset of the put message records.
             put_msg_rec_offset: u32 = 0,
             /// Offset of the response records.
             response_rec_offset: u32 = 0,
-            /// Pointer, of no meaning to the peer.
+            /// A pointer in the sender's memory, which the peer ignores.
             put_msg_rec_ptr: u32 = 0,
-            /// Pointer, of no meaning to the peer.
+            /// A pointer in the sender's memory, which the peer ignores.
             response_rec_ptr: u32 = 0,
         }
         version 3, length 176 {
@@ -43,9 +43,9 @@ wire_struct! {
             original_msg_handle: u64 = 0,
             /// Message handle of the new message.
             new_msg_handle: u64 = 0,
-            /// What kind of put it is.
+            /// The kind of put (MQACTP_*).
             action: i32 = 0,
-            /// Level of a publication.
+            /// The highest subscription level that a publication targets.
             pub_level: i32 = 9,
         }
     }

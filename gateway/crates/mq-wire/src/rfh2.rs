@@ -1,9 +1,10 @@
-//! MQRFH2, the rules and formatting header version 2, and the message properties that it carries
-//! (the IBM MQ reference, "MQRFH2" and "Property names").
+//! MQRFH2, the rules and formatting header version 2, and the message properties that it carries (see
+//! "MQRFH2" and "Property names" in the IBM MQ reference).
 //!
-//! A message has its properties in the MQRFH2 at its front, in folders that are known for it or say so themselves. What a
-//! getter sees of them is for [`deliver`] to say. Properties of the message descriptor are not among them, and message
-//! handles are not here: on a channel there are none, the client's library makes them of what is in the data.
+//! Properties are stored in the MQRFH2 headers at the start of a message, in folders that have a well-known
+//! name or are marked as property folders. [`deliver`] decides which of them an application receives. Message
+//! descriptor properties are not covered. Neither are message handles, which do not exist on a channel
+//! because the client library builds them from the message data.
 
 mod deliver;
 mod folder;
@@ -21,7 +22,7 @@ pub use self::value::PropertyValue;
 use crate::ccsid::{Charset, decode_in, encode_in};
 use crate::{Ccsid, DecodeError, DecodeErrorKind, Encoding, FormatName, Reader, Writer};
 
-/// The header with its folders.
+/// An MQRFH2 header and its folders.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mqrfh2 {
     /// Encoding of the data that follows.
@@ -30,12 +31,12 @@ pub struct Mqrfh2 {
     pub ccsid: Ccsid,
     /// Format of the data that follows.
     pub format: FormatName,
-    /// Zero.
+    /// General flags; always zero.
     pub flags: u32,
     /// Character set of the folders: 1208, 1200, 13488 or 17584.
     pub name_value_ccsid: Ccsid,
-    /// The text of each folder, as it stands there with the blanks behind it. It is written with as many more as make its
-    /// length a multiple of four.
+    /// The text of each folder, including any trailing blanks. Encoding adds blanks to make each length a
+    /// multiple of four.
     pub folders: Vec<String>,
 }
 
@@ -53,18 +54,19 @@ impl Default for Mqrfh2 {
 }
 
 impl Mqrfh2 {
-    /// The structure's name in the manuals.
+    /// The structure's name in the IBM MQ reference.
     pub const TITLE: &'static str = "MQRFH2";
     /// The structure identifier.
     pub const ID: [u8; 4] = *b"RFH ";
-    /// Length without folders.
+    /// The length of the fixed part, without folders.
     pub const LEAST: usize = 36;
-    /// Its version.
+    /// The structure version.
     pub const VERSION: i32 = 2;
-    /// The most folders that are read. There is no limit in MQ; what is in use has less than ten.
+    /// The maximum number of folders that `decode` accepts. MQ has no limit, but headers in practice have
+    /// fewer than ten.
     pub const FOLDERS_MAX: usize = 1024;
 
-    /// Reads the header: as many bytes as its StrucLength says, which its folders must fill.
+    /// Decodes the header. The folders must exactly fill its StrucLength.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let start = reader.clone();
         reader.struc_id(Self::TITLE, Self::ID)?;
@@ -124,7 +126,6 @@ impl Mqrfh2 {
         Ok(header)
     }
 
-    /// Appends the header.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         let order = writer.coding().order;
         let charset = match self.name_value_ccsid {
@@ -135,7 +136,7 @@ impl Mqrfh2 {
             .folders
             .iter()
             .map(|text| {
-                // Both sets have every character.
+                // This cannot fail, because UTF-8 and UTF-16 can encode every character.
                 let bytes = encode_in(text, charset, self.name_value_ccsid).unwrap_or_default();
                 let mut bytes = bytes.into_owned();
                 while !bytes.len().is_multiple_of(4) {
@@ -159,7 +160,7 @@ impl Mqrfh2 {
         }
     }
 
-    /// The character set of the folders, if it is one of those.
+    /// Returns the character set of the folders, or `None` if it is not UTF-8 or UTF-16.
     fn charset(&self, reader: &Reader<'_>) -> Option<Charset> {
         match self.name_value_ccsid {
             Ccsid::UTF_8 => Some(Charset::Utf8),
@@ -197,7 +198,8 @@ mod tests {
         };
         let coding = Coding { order: ByteOrder::Big, ccsid: Ccsid::LATIN_1 };
         let bytes = written(&header, coding);
-        // Version, StrucLength, Encoding, CCSID; Format; Flags, NameValueCCSID; NameValueLength, folder, blanks.
+        // The fields are Version, StrucLength, Encoding, CCSID, Format, Flags, NameValueCCSID and
+        // NameValueLength, followed by the padded folder.
         let expected = [
             &b"RFH \0\0\0\x02\0\0\0\x48\0\0\x01\x11\0\0\x04\xB8MQSTR   \0\0\0\0\0\0\x04\xB8\0\0\0\x20"[..],
             b"<mcd><Msd>jms_text</Msd></mcd>  ",

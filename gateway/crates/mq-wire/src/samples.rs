@@ -1,5 +1,5 @@
-//! One filled-in value of every structure and body, as bytes in every coding: what tests, fuzzers and the tools of other
-//! crates start from. A new wire type joins [`all_samples`].
+//! An encoded sample of every structure and body in every coding, for tests, fuzzers and the tools of other
+//! crates. Add each new wire type to [`all_samples`].
 
 mod calls;
 mod commands;
@@ -12,32 +12,31 @@ pub use self::commands::commands;
 
 use crate::{ByteOrder, Ccsid, Coding, DecodeError, Writer};
 
-/// A structure or body as bytes.
+/// An encoded structure or body.
 #[derive(Debug, Clone)]
 pub struct Sample {
-    /// What it is.
+    /// The name of the structure or body.
     pub name: &'static str,
-    /// The bytes.
     pub bytes: Vec<u8>,
-    /// How they are coded.
+    /// The byte order and character set of `bytes`.
     pub coding: Coding,
-    /// Reads bytes as this structure and writes them again, with the padding that was read.
+    /// Decodes bytes as this structure and re-encodes them with their original padding.
     pub decode: Decode,
-    /// Whether a shorter version of so many bytes is legal, so that a sample cut there is not an error.
+    /// Returns `true` if the sample is still valid when truncated to the given length.
     pub legal_at: fn(usize) -> bool,
 }
 
-/// Reads a structure and writes it again.
+/// A function that decodes a structure and re-encodes it.
 pub type Decode = fn(&[u8], Coding) -> Result<Vec<u8>, DecodeError>;
 
-/// Little-endian, big-endian, and big-endian with names in EBCDIC.
+/// The codings to test: little-endian, big-endian, and big-endian with EBCDIC names.
 pub const CODINGS: [Coding; 3] = [
     Coding::NATIVE,
     Coding { order: ByteOrder::Big, ccsid: Ccsid::UTF_8 },
     Coding { order: ByteOrder::Big, ccsid: Ccsid(500) },
 ];
 
-/// Every sample in every coding.
+/// Returns every sample in every coding.
 pub fn all_samples() -> Vec<Sample> {
     let mut samples = Vec::new();
     for coding in CODINGS {
@@ -50,19 +49,19 @@ pub fn all_samples() -> Vec<Sample> {
     samples
 }
 
-/// Where samples of one coding are collected.
+/// Collects the samples for one coding.
 struct List<'a> {
     samples: &'a mut Vec<Sample>,
     coding: Coding,
 }
 
 impl List<'_> {
-    /// A sample that must not be shorter.
+    /// Adds a sample that is invalid when truncated.
     fn add(&mut self, name: &'static str, encode: impl FnOnce(&mut Writer<'_>), decode: Decode) {
         self.add_with_shorter(name, encode, decode, |_| false);
     }
 
-    /// A sample of which shorter versions are legal.
+    /// Adds a sample that is still valid when truncated to a length that `legal_at` accepts.
     fn add_with_shorter(
         &mut self,
         name: &'static str,

@@ -1,7 +1,7 @@
-//! Transport segments: the header in its three forms, and cutting them out of a stream of bytes.
+//! Transport segments: the three forms of the header, and framing of the byte stream.
 //!
-//! What a body holds is in the modules below and in [`crate::call`]; [`crate::Body`] puts them together. Joining the
-//! segments of one call is left to the channel.
+//! The body structures are in the submodules and in [`crate::call`], and [`crate::Body`] combines them. The
+//! channel reassembles the segments of one call.
 
 mod conn_auth;
 mod consume;
@@ -29,24 +29,24 @@ pub use user_id::UserIdData;
 
 const TITLE: &str = "TSH";
 
-/// The first three characters of every eye-catcher.
+/// The first three characters of every eye-catcher, in ASCII.
 const ASCII: [u8; 3] = *b"TSH";
-/// The same in EBCDIC.
+/// The first three characters of every eye-catcher, in EBCDIC.
 const EBCDIC: [u8; 3] = [0xE3, 0xE2, 0xC8];
 
-/// Which of the transport headers a segment has.
+/// The form of a segment's transport header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum SegmentKind {
-    /// `TSH `: the only one on unshared connections, the first one on all.
+    /// `TSH `: used for all segments on an unshared connection, and for the first segment on any connection.
     Tsh,
-    /// `TSHM`: of one conversation of a shared socket.
+    /// `TSHM`: the segment belongs to one conversation on a shared socket.
     Tshm,
-    /// `TSHC`: about the shared socket as a whole.
+    /// `TSHC`: the segment concerns the shared socket as a whole.
     Tshc,
 }
 
 impl SegmentKind {
-    /// Length of the header.
+    /// Returns the length of the header in bytes.
     pub const fn header_length(self) -> usize {
         match self {
             Self::Tsh | Self::Tshc => 28,
@@ -54,7 +54,7 @@ impl SegmentKind {
         }
     }
 
-    /// The last character of the eye-catcher in ASCII and EBCDIC.
+    /// Returns the last character of the eye-catcher in ASCII and EBCDIC.
     const fn letter(self) -> (u8, u8) {
         match self {
             Self::Tsh => (b' ', 0x40),
@@ -64,37 +64,37 @@ impl SegmentKind {
     }
 }
 
-/// The header of a transport segment, without its length, which belongs to the bytes.
+/// The header of a transport segment. The segment length is not stored, because it is derived from the body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentHeader {
-    /// Which header.
+    /// The form of the header.
     pub kind: SegmentKind,
     /// Whether the eye-catcher is EBCDIC, as z/OS sends it.
     pub ebcdic: bool,
-    /// Conversation; on the wire in [`SegmentKind::Tshm`] only.
+    /// The conversation id. Encoded only in [`SegmentKind::Tshm`].
     pub conversation_id: u32,
-    /// Request, which the reply repeats; on the wire in [`SegmentKind::Tshm`] only.
+    /// The request id, which the reply echoes. Encoded only in [`SegmentKind::Tshm`].
     pub request_id: u32,
-    /// Order of the integers of this segment. Nothing else says it.
+    /// The byte order of this segment's integers. This field alone determines it.
     pub order: ByteOrder,
-    /// What the segment is.
     pub segment_type: SegmentType,
-    /// First flags.
+    /// The first byte of control flags.
     pub control_flags_1: ControlFlags1,
-    /// Second flags.
+    /// The second byte of control flags.
     pub control_flags_2: ControlFlags2,
     /// Unit of work of a batch on message channels; zeros on MQI channels.
     pub luwid: [u8; 8],
-    /// Encoding of the sender: information only, the high half may be anything.
+    /// The sender's encoding. It is informational only, and its upper half may hold any value.
     pub encoding: Encoding,
     /// Character set of the names in this segment.
     pub ccsid: u16,
-    /// Zero, so far.
+    /// Reserved; zero in all known versions.
     pub reserved: [u8; 2],
 }
 
 impl SegmentHeader {
-    /// A header as our side writes it: little-endian, first and last, outside of any conversation.
+    /// Creates a header with the default values: little-endian, both first and last segment, and no
+    /// conversation.
     pub const fn new(kind: SegmentKind, segment_type: SegmentType) -> Self {
         Self {
             kind,
@@ -112,22 +112,24 @@ impl SegmentHeader {
         }
     }
 
-    /// Length of the header on the wire.
+    /// Returns the encoded length of the header.
     pub const fn length(&self) -> usize {
         self.kind.header_length()
     }
 
-    /// How the fields of the body are coded. An EBCDIC eye-catcher decides for the names too when the CCSID is not
-    /// one that is known as EBCDIC (replies of z/OS).
+    /// Returns the coding of the body's fields. If the eye-catcher is EBCDIC but the CCSID is not a known
+    /// EBCDIC page, as in replies from z/OS, names are read as CCSID 500.
     pub const fn coding(&self) -> Coding {
         let ccsid = Ccsid(self.ccsid as i32);
         let ccsid = if self.ebcdic && !ccsid.is_ebcdic() { Ccsid(500) } else { ccsid };
         Coding { order: self.order, ccsid }
     }
 
-    /// The header at the start of `bytes` and the length of its segment, header included; `None` if more bytes have
-    /// to arrive first. Nothing is allocated and a length outside its bounds is refused as soon as it is there; what
-    /// cannot become an eye-catcher is refused with its first wrong byte.
+    /// Parses the header at the start of `bytes`, and returns it with the segment's total length. Returns
+    /// `None` if more bytes are needed.
+    ///
+    /// This does not allocate, and fails as early as possible: at the first invalid byte of the eye-catcher,
+    /// or as soon as an out-of-range length is available.
     pub fn peek(
         bytes: &[u8],
         segment_bytes_max: usize,
@@ -155,7 +157,7 @@ impl SegmentHeader {
                 return Err(at("ByteOrder", order_offset, kind));
             }
         };
-        // Ids are big-endian whatever the order of the segment.
+        // The ids are big-endian regardless of the segment's byte order.
         let mut ids =
             Reader::new(&header[8..order_offset], Coding { order: ByteOrder::Big, ..Coding::NATIVE });
         let (conversation_id, request_id) = match kind {
@@ -191,7 +193,7 @@ impl SegmentHeader {
             writer.raw(&ASCII);
             writer.raw(&[ascii]);
         }
-        // A segment is at most as long as the two sides agreed, which is far from 4 GB.
+        // The negotiated maximum segment length is far below 4 GB.
         writer.field(&u32::try_from(self.length() + body_length).unwrap_or(u32::MAX));
         if self.kind == SegmentKind::Tshm {
             writer.field(&self.conversation_id);
@@ -212,14 +214,15 @@ impl SegmentHeader {
     }
 }
 
-/// Appends a segment: the header with the right length, then the body.
+/// Appends a complete segment: the header with the computed length, then the body.
 pub fn encode_segment(header: &SegmentHeader, body: &[u8], out: &mut BytesMut) {
     out.reserve(header.length() + body.len());
     header.encode(body.len(), out);
     out.extend_from_slice(body);
 }
 
-/// Kind and character set told by the first bytes; `None` if they are too few but right so far.
+/// Parses the eye-catcher, and returns the header kind and whether it is EBCDIC. Returns `None` for a valid
+/// but incomplete prefix.
 fn eye_catcher(bytes: &[u8]) -> Result<Option<(SegmentKind, bool)>, DecodeError> {
     let start = &bytes[..bytes.len().min(4)];
     for kind in [SegmentKind::Tsh, SegmentKind::Tshm, SegmentKind::Tshc] {

@@ -1,4 +1,5 @@
-//! MQ's names for TLS parameters: cipher specs (SSLCIPH), distinguished name patterns (SSLPEER) and a channel's SNI name.
+//! MQ's names for TLS parameters: cipher specs (SSLCIPH), distinguished name patterns (SSLPEER) and a
+//! channel's SNI name.
 
 mod peer_name;
 
@@ -60,12 +61,12 @@ impl CipherSpec {
         Self::all().find(|spec| spec.suites().eq([suite]))
     }
 
-    /// Returns the IANA numbers of the suites that it allows.
+    /// Returns the IANA numbers of the suites that this cipher spec allows.
     pub fn suites(self) -> impl Iterator<Item = u16> {
         self.suites.iter().map(|(_, number)| *number)
     }
 
-    /// Returns whether it allows the suite with this IANA number.
+    /// Returns `true` if this cipher spec allows the suite with this IANA number.
     pub fn allows(self, suite: u16) -> bool {
         self.suites().any(|allowed| allowed == suite)
     }
@@ -88,7 +89,8 @@ impl fmt::Display for CipherSpec {
     }
 }
 
-/// Returns the SNI name by which IBM's clients announce a channel. Routers use it to select the queue manager.
+/// Returns the SNI name by which IBM's clients announce a channel. Routers use it to select the queue
+/// manager.
 pub fn sni_name(channel: ChannelName) -> String {
     let encode = |byte: u8| match byte {
         b'A'..=b'Z' | b'0'..=b'9' => char::from(byte.to_ascii_lowercase()).to_string(),

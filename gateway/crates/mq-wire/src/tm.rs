@@ -1,19 +1,19 @@
-//! MQTM, the trigger message, and MQTMC2, what a started program is given of it.
+//! MQTM, the trigger message, and MQTMC2, its character form that is passed to a triggered program.
 
 use crate::constants::ApplType;
 use crate::{Chars, QMgrName, QName};
 
 wire_struct! {
-    /// The trigger message: which queue has work, and what is to be started.
+    /// The trigger message, which identifies the triggered queue and the application to start.
     pub struct Mqtm, "MQTM", id b"TM  ", initial version 1 {
         version 1, length 684 {
-            /// The queue that triggered.
+            /// The queue that caused the trigger event.
             q_name: QName = QName::BLANK,
             /// The process named by the queue.
             process_name: Chars<48> = Chars::BLANK,
             /// Trigger data of the queue.
             trigger_data: Chars<64> = Chars::BLANK,
-            /// Kind of the application to start.
+            /// The type of the application to start.
             appl_type: ApplType = ApplType::NO_CONTEXT,
             /// The application to start.
             appl_id: Chars<256> = Chars::BLANK,
@@ -26,12 +26,14 @@ wire_struct! {
 }
 
 impl Mqtm {
-    /// Bytes of an MQTMC2.
+    /// The length of an MQTMC2 in bytes.
     pub const CHARACTERS_LENGTH: usize = 732;
 
-    /// The MQTMC2 of the trigger message: its fields at the same places, all of them characters, and the queue manager from
-    /// which the trigger monitor got it. The type of the application is left blank. Text is UTF-8, as a
-    /// program expects of its arguments.
+    /// Converts the trigger message to an MQTMC2.
+    ///
+    /// The result has the same fields at the same offsets, all as characters, followed by `q_mgr`, the queue
+    /// manager that the trigger monitor is connected to. The application type is left blank. Text is UTF-8,
+    /// as programs expect in their arguments.
     pub fn characters(&self, q_mgr: QMgrName) -> [u8; Self::CHARACTERS_LENGTH] {
         let fields: [&[u8]; 10] = [
             b"TMC ",
@@ -48,7 +50,7 @@ impl Mqtm {
         let mut characters = [b' '; Self::CHARACTERS_LENGTH];
         let mut rest = &mut characters[..];
         for field in fields {
-            // The lengths of the fields are those of the structure: they add up.
+            // The split always succeeds, because the field lengths add up to the structure's length.
             if let Some((place, behind)) = std::mem::take(&mut rest).split_at_mut_checked(field.len()) {
                 place.copy_from_slice(field);
                 crate::encode_field(place, crate::Ccsid::UTF_8);

@@ -3,12 +3,13 @@
 use crate::{Mqmd, QMgrName, QName};
 
 wire_struct! {
-    /// The transmission queue header: where a message goes, and its own descriptor in version 1.
+    /// The transmission queue header, which holds a message's destination and its original descriptor as
+    /// version 1.
     pub struct Mqxqh, "MQXQH", id b"XQH ", initial version 1 {
         version 1, length 428 {
-            /// The queue at its destination.
+            /// The destination queue.
             remote_q_name: QName = QName::BLANK,
-            /// The queue manager of its destination.
+            /// The destination queue manager.
             remote_q_mgr_name: QMgrName = QMgrName::BLANK,
             /// The descriptor of the message, always version 1.
             msg_desc: Mqmd = Mqmd::default(),

@@ -1,28 +1,27 @@
-//! The API header, first in every call and reply.
+//! The API header, which starts every call and reply.
 
 use crate::{ByteOrder, Coding, CompCode, DecodeError, Reader, Reason, Writer};
 
 const TITLE: &str = "API";
 
-/// What every call and reply starts with.
+/// The header that starts every call and reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ApiHeader {
-    /// In replies the length of the whole, counted as if it were one TSH segment; in requests what the client expects
-    /// back. Always big-endian. Nobody checks it.
+    /// In a reply, the total length, counted as if the reply were a single TSH segment. In a request, the
+    /// reply length that the client expects. Always big-endian, and not validated by receivers.
     pub reply_length: u32,
-    /// Completion code; 0 in requests.
+    /// The completion code; 0 in requests.
     pub comp_code: CompCode,
-    /// Reason; 0 in requests.
+    /// The reason code; 0 in requests.
     pub reason: Reason,
-    /// Handle of the object; 0 or -1 for none.
+    /// The object handle; 0 or -1 if there is none.
     pub object_handle: i32,
 }
 
 impl ApiHeader {
-    /// Bytes on the wire.
+    /// The encoded length in bytes.
     pub const LENGTH: usize = 16;
 
-    /// Reads it.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let coding = reader.coding();
         reader.set_coding(Coding { order: ByteOrder::Big, ..coding });
@@ -36,7 +35,6 @@ impl ApiHeader {
         })
     }
 
-    /// Appends it.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         writer.raw(&self.reply_length.to_be_bytes());
         writer.field(&self.comp_code);
@@ -44,8 +42,8 @@ impl ApiHeader {
         writer.field(&self.object_handle);
     }
 
-    /// The `reply_length` of a reply whose body behind this header has so many bytes: 28, 16 and those, whatever
-    /// header the segment has.
+    /// Returns the `reply_length` for a reply with `body_length` bytes after this header. The segment header
+    /// always counts as 28 bytes, whatever its actual form.
     pub fn reply_length_of(body_length: usize) -> u32 {
         u32::try_from(28 + Self::LENGTH + body_length).unwrap_or(u32::MAX)
     }

@@ -1,4 +1,4 @@
-//! MQINQ and MQSET.
+//! The bodies of MQINQ and MQSET.
 
 use bytes::Bytes;
 
@@ -7,24 +7,22 @@ use crate::{Coding, DecodeError, DecodeErrorKind, Field, Reader, Selector, Write
 
 const TITLE: &str = "MQINQ";
 
-/// Request of MQINQ: which attributes.
+/// An MQINQ request.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct InquireBody {
-    /// Integers that the reply must hold, even if fewer integer selectors are given.
+    /// The number of integers that the reply must contain, even if there are fewer integer selectors.
     pub int_attr_count: u32,
-    /// Characters that the reply must hold.
+    /// The length of the character data that the reply must contain.
     pub char_attr_length: u32,
-    /// The attributes wanted.
+    /// The requested attributes.
     pub selectors: Vec<Selector>,
 }
 
 impl InquireBody {
-    /// Reads it.
     pub fn decode(body: &Bytes, coding: Coding) -> Result<Self, DecodeError> {
         Self::decode_next(&mut Reader::new(body, coding))
     }
 
-    /// Appends it.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         writer.field(&(self.selectors.len() as u32));
         writer.field(&self.int_attr_count);
@@ -43,19 +41,18 @@ impl InquireBody {
     }
 }
 
-/// Reply to MQINQ, and request of MQSET: attributes with their values, first all integers, then all characters.
+/// An MQINQ reply or MQSET request: the selectors, then all integer values, then all character values.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AttributesBody {
-    /// Which attributes.
+    /// The attributes that the values belong to.
     pub selectors: Vec<Selector>,
-    /// Their integers.
+    /// The values of the integer attributes.
     pub int_attrs: Vec<i32>,
-    /// Their characters, each attribute with its fixed length, in the character set of the segment.
+    /// The values of the character attributes, each at its fixed length, in the segment's character set.
     pub char_attrs: Bytes,
 }
 
 impl AttributesBody {
-    /// Reads it.
     pub fn decode(body: &Bytes, coding: Coding) -> Result<Self, DecodeError> {
         let reader = &mut Reader::new(body, coding);
         let InquireBody { int_attr_count, char_attr_length, selectors } = InquireBody::decode_next(reader)?;
@@ -64,7 +61,6 @@ impl AttributesBody {
         Ok(Self { selectors, int_attrs, char_attrs })
     }
 
-    /// Appends it.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         writer.field(&(self.selectors.len() as u32));
         writer.field(&(self.int_attrs.len() as u32));
@@ -79,7 +75,7 @@ impl AttributesBody {
     }
 }
 
-/// So many words of four bytes. Room is made for them after it is known that they are there.
+/// Reads `count` four-byte values. Checks that the input is long enough before allocating.
 fn words<T: Field>(reader: &mut Reader<'_>, field: &'static str, count: u32) -> Result<Vec<T>, DecodeError> {
     let left = reader.rest().len();
     let Some(length) = (count as usize).checked_mul(T::LENGTH).filter(|length| *length <= left) else {

@@ -1,23 +1,21 @@
-//! MQCLOSE. The reply needs no body.
+//! The body of MQCLOSE. The reply needs no body.
 
 use bytes::Bytes;
 
 use crate::{CloseOptions, Coding, DecodeError, Reader, Writer};
 
-/// Request of MQCLOSE; the handle is in the API header.
+/// An MQCLOSE request. The handle is in the API header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct CloseBody {
-    /// What becomes of a dynamic queue.
+    /// The close options, which decide whether a dynamic queue is deleted.
     pub options: CloseOptions,
 }
 
 impl CloseBody {
-    /// Reads it.
     pub fn decode(body: &Bytes, coding: Coding) -> Result<Self, DecodeError> {
         Ok(Self { options: Reader::new(body, coding).field("MQCLOSE", "Options")? })
     }
 
-    /// Appends it.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         writer.field(&self.options);
     }

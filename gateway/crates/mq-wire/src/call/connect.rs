@@ -1,5 +1,5 @@
-//! MQCONN and MQCONNX. The body grew over the levels and is read by its length; a reply sends the
-//! request's body back with the name and the connection id filled in.
+//! The body of MQCONN and MQCONNX. Higher protocol levels append fields, so the length determines which are
+//! present. The reply echoes the request with the queue manager name and the connection id filled in.
 
 use bytes::Bytes;
 
@@ -10,47 +10,47 @@ use crate::{
 
 const TITLE: &str = "MQCONN";
 
-/// Request and reply of MQCONN.
+/// An MQCONN request or reply.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ConnectBody {
-    /// The queue manager wanted, blank for any; in the reply its real name.
+    /// The requested queue manager, or blank for any. The reply has the queue manager's actual name.
     pub q_mgr_name: QMgrName,
-    /// The application.
+    /// The name of the connecting application.
     pub appl_name: ApplName,
-    /// Its kind.
+    /// The type of the connecting application.
     pub appl_type: ApplType,
-    /// Accounting token.
     pub accounting_token: AccountingToken,
-    /// From 120 bytes on.
+    /// Present in bodies of at least 120 bytes.
     pub options: Option<ConnectOptionsPart>,
 }
 
-/// What a body of 120 bytes and more has.
+/// The additional fields of an MQCONN body of at least 120 bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ConnectOptionsPart {
-    /// 1 MQCONN, 3 MQCONNX, 7 from FAP 12 on.
+    /// The kind of call: 1 for MQCONN, 3 for MQCONNX, and 7 at FAP 12 and later.
     pub options: u32,
     /// The options of MQCONNX.
     pub connect_options: ConnectOptions,
-    /// From 260 bytes on.
+    /// Present in bodies of at least 260 bytes.
     pub fcno: Option<Fcno>,
 }
 
-/// FCNO, the connect options of the protocol. Only its beginning is understood.
+/// FCNO, the wire form of the connect options. Only its leading fields are understood.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fcno {
-    /// 1 to 4; does not tell the length.
+    /// The version, from 1 to 4. It does not determine the length.
     pub version: u32,
-    /// 0 from Java.
+    /// The flags. The Java client sends 0.
     pub flags: u32,
-    /// Request of Java: product and the queue manager's identifier. Reply: the connection id.
+    /// In a request from the Java client, the product and the queue manager identifier. In a reply, the
+    /// connection id.
     pub area: [u8; 128],
-    /// What versions 2 to 4 add.
+    /// The undecoded bytes that versions 2 to 4 add.
     pub rest: Bytes,
 }
 
 impl ConnectBody {
-    /// Reads it: 112, 120, or 260 bytes and more.
+    /// Decodes a body of 112, 120, or at least 260 bytes.
     pub fn decode(body: &Bytes, coding: Coding) -> Result<Self, DecodeError> {
         let reader = &mut Reader::new(body, coding);
         let mut connect = Self {
@@ -74,7 +74,6 @@ impl ConnectBody {
         Ok(connect)
     }
 
-    /// Appends it.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         writer.field(&self.q_mgr_name);
         writer.field(&self.appl_name);
@@ -89,7 +88,8 @@ impl ConnectBody {
         }
     }
 
-    /// The reply to this request: the same form with the real name and the connection id.
+    /// Builds the reply by filling in this request with the queue manager's actual name and the connection
+    /// id.
     pub fn reply(mut self, q_mgr_name: QMgrName, connection_id: [u8; 24]) -> Self {
         self.q_mgr_name = q_mgr_name;
         if let Some(ConnectOptionsPart { fcno: Some(fcno), .. }) = &mut self.options {
@@ -104,10 +104,10 @@ impl Fcno {
     /// The structure identifier.
     pub const ID: [u8; 4] = *b"FCNO";
 
-    /// What versions 2, 3 and 4 add to the length, for bodies of 332, 460, 472 bytes.
+    /// The number of bytes that versions 2, 3 and 4 add, giving bodies of 332, 460 and 472 bytes.
     pub const REST_LENGTHS: [usize; 3] = [72, 200, 212];
 
-    /// The connection id of a reply.
+    /// Returns the connection id from a reply.
     pub fn connection_id(&self) -> &[u8] {
         &self.area[..24]
     }

@@ -1,4 +1,4 @@
-//! MQGET.
+//! The request and reply bodies of MQGET.
 
 use bytes::Bytes;
 
@@ -7,19 +7,18 @@ use crate::{Coding, DecodeError, Mqgmo, Mqmd, Reader, Reason, Writer};
 
 const TITLE: &str = "MQGET";
 
-/// Request of MQGET; the handle is in the API header.
+/// An MQGET request. The handle is in the API header.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct GetBody {
-    /// Ids to match, and the encoding wanted.
+    /// The descriptor with the ids to match and the requested encoding.
     pub md: Mqmd,
-    /// How to get.
+    /// The get-message options.
     pub gmo: Mqgmo,
-    /// The most data the client takes.
+    /// The maximum number of data bytes that the client accepts.
     pub buffer_length: u32,
 }
 
 impl GetBody {
-    /// Reads it.
     pub fn decode(body: &Bytes, coding: Coding) -> Result<Self, DecodeError> {
         let reader = &mut Reader::new(body, coding);
         Ok(Self {
@@ -29,7 +28,6 @@ impl GetBody {
         })
     }
 
-    /// Appends it.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         self.md.encode(writer);
         self.gmo.encode(writer);
@@ -37,22 +35,24 @@ impl GetBody {
     }
 }
 
-/// Reply to MQGET.
+/// An MQGET reply.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct GetReplyBody {
     /// The descriptor of the message.
     pub md: Mqmd,
-    /// With the resolved name and the state of group and segment.
+    /// The get-message options, with the resolved queue name and the group and segment status.
     pub gmo: Mqgmo,
-    /// Length of the whole message, also when less of it follows.
+    /// The length of the whole message, even if `data` is truncated.
     pub data_length: u32,
-    /// The data that fitted the client's buffer.
+    /// The data that fits in the client's buffer.
     pub data: Bytes,
 }
 
 impl GetReplyBody {
-    /// Reads it; the data is a slice of `body`. Only a reply that says so by its reason may hold less data than the
-    /// message has; its data may then end in padding, so the client cuts it at its buffer length.
+    /// Decodes the reply. The data is a slice of `body`.
+    ///
+    /// The data may be shorter than the message only if `reason` reports truncation. It may then end in
+    /// padding, so the client must truncate it to its buffer length.
     pub fn decode(reason: Reason, body: &Bytes, coding: Coding) -> Result<Self, DecodeError> {
         let reader = &mut Reader::new(body, coding);
         let md = Mqmd::decode(reader)?;
@@ -66,13 +66,12 @@ impl GetReplyBody {
         Ok(Self { md, gmo, data_length, data })
     }
 
-    /// Appends it.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         self.encode_before_data(writer);
         writer.raw(&self.data);
     }
 
-    /// Appends what stands before the data, for callers that send the data from where it lies.
+    /// Appends everything except the message data, for callers that send the data without copying it.
     pub fn encode_before_data(&self, writer: &mut Writer<'_>) {
         self.md.encode(writer);
         self.gmo.encode(writer);

@@ -1,4 +1,4 @@
-//! MQOPEN and FOPA, the open attributes behind it.
+//! The body of MQOPEN, including the trailing open attributes (FOPA).
 
 use bytes::Bytes;
 
@@ -7,29 +7,27 @@ use crate::{Chars, Coding, DecodeError, Mqod, OpenOptions, Reader, Writer};
 
 const TITLE: &str = "MQOPEN";
 
-/// Request and reply of MQOPEN. A failed reply must carry it whole.
+/// An MQOPEN request or reply. Even a failed reply must carry the complete body.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct OpenBody {
-    /// What to open; the reply has the resolved names.
+    /// The object to open. The reply has the resolved names.
     pub od: Mqod,
     /// Object and response records of a distribution list, and the descriptor's strings.
     pub records: Bytes,
-    /// How to open it.
     pub options: OpenOptions,
     /// Attributes that the reply fills in.
     pub fopa: Option<Fopa>,
-    /// What follows, such as FCMI.
+    /// Any remaining bytes, such as an FCMI structure.
     pub tail: Bytes,
 }
 
 impl OpenBody {
-    /// Reads it.
     pub fn decode(body: &Bytes, coding: Coding) -> Result<Self, DecodeError> {
         let reader = &mut Reader::new(body, coding);
         let od = Mqod::decode(reader)?;
         let records = od_records(reader, body, &od)?;
         let options = reader.field(TITLE, "Options")?;
-        // One to three bytes cannot be a structure, but its beginning.
+        // Treat one to three remaining bytes as a truncated FOPA, because no structure is that short.
         let fopa = match reader.rest().len() {
             0 => None,
             1..=3 => Some(Fopa::decode_next(reader)?),
@@ -41,7 +39,6 @@ impl OpenBody {
         Ok(Self { od, records, options, fopa, tail })
     }
 
-    /// Appends it.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         self.od.encode(writer);
         writer.raw(&self.records);
@@ -53,7 +50,8 @@ impl OpenBody {
     }
 }
 
-/// The object and response records behind an object descriptor, and the strings that directly follow it.
+/// Reads the object and response records that follow an object descriptor, and any strings directly after
+/// them.
 pub(super) fn od_records(reader: &mut Reader<'_>, body: &Bytes, od: &Mqod) -> Result<Bytes, DecodeError> {
     let records = records_length(reader, Mqod::TITLE, od.recs_present, 96, od.object_rec_offset)?;
     let responses = records_length(reader, Mqod::TITLE, od.recs_present, 8, od.response_rec_offset)?;
@@ -67,36 +65,36 @@ pub(super) fn od_records(reader: &mut Reader<'_>, body: &Bytes, od: &Mqod) -> Re
 }
 
 sized_struct! {
-    /// The open attributes; 28 or 84 bytes by `struc_length`.
+    /// The open attributes. The structure is 28 or 84 bytes long, as given by `struc_length`.
     pub struct Fopa, "FOPA", id b"FOPA", least 28, whole 84 {
-        /// 1 with 28 bytes.
+        /// The version; 1 in the 28-byte form.
         version: u32 = 1,
         /// Length of the structure.
         struc_length: u32 = 84,
-        /// Default persistence; -1 unknown.
+        /// The default persistence; -1 if unknown.
         def_persistence: i32 = -1,
-        /// Default put response, 1 synchronous.
+        /// The default put response type; 1 is synchronous.
         def_put_response: i32 = -1,
-        /// Default read-ahead, 2 disabled.
+        /// The default read-ahead setting; 2 is disabled.
         def_read_ahead: i32 = -1,
-        /// Property control.
+        /// The queue's property control setting.
         property_control: i32 = -1,
-        /// Queue for what message protection refuses.
+        /// The queue for messages that message protection rejects.
         protection_error_queue: Chars<48> = Chars::BLANK,
-        /// Length or offset of the policy.
+        /// The offset of the message protection policy, or possibly its length.
         policy_offset: u32 = 84,
-        /// Length of the policy; 0 is none.
+        /// The length of the policy; 0 if there is none.
         policy_length: u32 = 0,
     }
 }
 
 impl Fopa {
-    /// The short form, without message protection.
+    /// Returns the short form, which omits the message protection fields.
     pub fn short() -> Self {
         Self { length: Self::LEAST, struc_length: Self::LEAST as u32, ..Self::default() }
     }
 
-    /// Reads the structure with the length that it says itself.
+    /// Decodes the structure, using the length in its own `struc_length` field.
     pub fn decode_next(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let mut ahead = reader.clone();
         ahead.struc_id(Self::TITLE, Self::ID)?;

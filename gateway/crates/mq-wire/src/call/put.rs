@@ -1,4 +1,4 @@
-//! MQPUT and MQPUT1.
+//! The request and reply bodies of MQPUT and MQPUT1.
 
 use bytes::Bytes;
 
@@ -8,12 +8,12 @@ use crate::{Coding, DecodeError, Mqmd, Mqod, Mqpmo, Reader, Writer};
 
 const TITLE: &str = "MQPUT";
 
-/// Request of MQPUT; the handle is in the API header.
+/// An MQPUT request. The handle is in the API header.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PutBody {
     /// The descriptor as the application set it.
     pub md: Mqmd,
-    /// How to put.
+    /// The put-message options.
     pub pmo: Mqpmo,
     /// Put message and response records of a distribution list.
     pub records: Bytes,
@@ -22,23 +22,22 @@ pub struct PutBody {
 }
 
 impl PutBody {
-    /// Reads it; the data is a slice of `body`.
+    /// Decodes the request. The data is a slice of `body`.
     pub fn decode(body: &Bytes, coding: Coding) -> Result<Self, DecodeError> {
         Self::decode_next(&mut Reader::new(body, coding), body)
     }
 
-    /// Appends it.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         self.encode_before_data(writer);
         writer.raw(&self.data);
     }
 
-    /// Appends what stands before the data, for callers that send the data from where it lies.
+    /// Appends everything except the message data, for callers that send the data without copying it.
     pub fn encode_before_data(&self, writer: &mut Writer<'_>) {
         self.md.encode(writer);
         self.pmo.encode(writer);
         writer.raw(&self.records);
-        // A message is at most as long as the two sides agreed, which fits 32 bits.
+        // The negotiated maximum message length fits in 32 bits.
         writer.field(&u32::try_from(self.data.len()).unwrap_or(u32::MAX));
     }
 
@@ -49,12 +48,12 @@ impl PutBody {
     }
 }
 
-/// Reply to MQPUT: what the queue manager made of the request.
+/// An MQPUT reply: the request's structures as updated by the queue manager.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PutReplyBody {
     /// The descriptor with ids and context filled in.
     pub md: Mqmd,
-    /// With the resolved names.
+    /// The put-message options, with the resolved names.
     pub pmo: Mqpmo,
     /// Put message and response records of a distribution list.
     pub records: Bytes,
@@ -63,12 +62,10 @@ pub struct PutReplyBody {
 }
 
 impl PutReplyBody {
-    /// Reads it.
     pub fn decode(body: &Bytes, coding: Coding) -> Result<Self, DecodeError> {
         Self::decode_next(&mut Reader::new(body, coding), body)
     }
 
-    /// Appends it.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         self.md.encode(writer);
         self.pmo.encode(writer);
@@ -84,19 +81,19 @@ impl PutReplyBody {
     }
 }
 
-/// Request of MQPUT1.
+/// An MQPUT1 request.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Put1Body {
-    /// Where to put.
+    /// The destination.
     pub od: Mqod,
     /// Object and response records of a distribution list.
     pub od_records: Bytes,
-    /// What to put.
+    /// The message and its put options.
     pub put: PutBody,
 }
 
 impl Put1Body {
-    /// Reads it; the data is a slice of `body`.
+    /// Decodes the request. The data is a slice of `body`.
     pub fn decode(body: &Bytes, coding: Coding) -> Result<Self, DecodeError> {
         let reader = &mut Reader::new(body, coding);
         let od = Mqod::decode(reader)?;
@@ -104,7 +101,6 @@ impl Put1Body {
         Ok(Self { od, od_records, put: PutBody::decode_next(reader, body)? })
     }
 
-    /// Appends it.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         self.od.encode(writer);
         writer.raw(&self.od_records);
@@ -112,19 +108,18 @@ impl Put1Body {
     }
 }
 
-/// Reply to MQPUT1.
+/// An MQPUT1 reply.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Put1ReplyBody {
-    /// With the resolved names.
+    /// The object descriptor, with the resolved names.
     pub od: Mqod,
     /// Object and response records of a distribution list.
     pub od_records: Bytes,
-    /// What became of the put.
+    /// The result of the put.
     pub put: PutReplyBody,
 }
 
 impl Put1ReplyBody {
-    /// Reads it.
     pub fn decode(body: &Bytes, coding: Coding) -> Result<Self, DecodeError> {
         let reader = &mut Reader::new(body, coding);
         let od = Mqod::decode(reader)?;
@@ -132,7 +127,6 @@ impl Put1ReplyBody {
         Ok(Self { od, od_records, put: PutReplyBody::decode_next(reader, body)? })
     }
 
-    /// Appends it.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         self.od.encode(writer);
         writer.raw(&self.od_records);
@@ -140,7 +134,7 @@ impl Put1ReplyBody {
     }
 }
 
-/// The put message and response records behind put-message options.
+/// Reads the put message records and response records that follow an MQPMO.
 fn pmo_records(reader: &mut Reader<'_>, body: &Bytes, pmo: &Mqpmo) -> Result<Bytes, DecodeError> {
     let fields = [(1, 24), (2, 24), (4, 24), (8, 4), (0x10, 32)];
     let record =

@@ -1,5 +1,5 @@
-//! SPI, the verbs behind MQI calls: QUERY, OPEN and RESERVE. The other
-//! verbs are kept as bytes, from which [`SpiPut`] and [`SpiNotify`] can be decoded.
+//! SPI, the lower-level calls that clients use to implement the MQI. The verbs QUERY, OPEN and RESERVE are
+//! decoded here. Other verbs are kept as bytes, from which [`SpiPut`] and [`SpiNotify`] can be decoded.
 
 mod notify;
 mod open;
@@ -21,7 +21,7 @@ pub use reserve::SpiReserve;
 const TITLE: &str = "SPI";
 
 constants! {
-    /// A verb of the SPI.
+    /// An SPI verb, which identifies the operation.
     pub struct SpiVerb(u32), "" {
         QUERY = 1, "which verbs there are";
         PUT = 2, "put with options of its own";
@@ -35,42 +35,40 @@ constants! {
     }
 }
 
-/// What every SPI call starts with, after the API header.
+/// The header of every SPI call, which follows the API header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SpiHeader {
-    /// The verb.
     pub verb: SpiVerb,
-    /// 1.
+    /// The header version, which is 1.
     pub version: u32,
-    /// The longest reply wanted, counted after this header and SPxU.
+    /// The maximum reply size, not counting this header and the SPxU structure.
     pub max_reply_size: u32,
 }
 
-/// Request and reply of a verb.
+/// An SPI request or reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SpiBody {
-    /// The frame.
+    /// The header that is common to all verbs.
     pub header: SpiHeader,
-    /// What is in it.
+    /// The verb-specific payload.
     pub call: SpiCall,
 }
 
-/// What is in the frame, by verb.
+/// The verb-specific payload of an SPI request or reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SpiCall {
-    /// QUERY.
+    /// The QUERY verb.
     Query(SpiQuery),
-    /// OPEN.
+    /// The OPEN verb.
     Open(Box<SpiOpen>),
-    /// RESERVE.
+    /// The RESERVE verb.
     Reserve(SpiReserve),
-    /// Any other verb.
+    /// The raw payload of any other verb.
     Opaque(Bytes),
 }
 
 impl SpiBody {
-    /// Reads it.
     pub fn decode(body: &Bytes, coding: Coding) -> Result<Self, DecodeError> {
         let reader = &mut Reader::new(body, coding);
         let header = SpiHeader {
@@ -90,7 +88,6 @@ impl SpiBody {
         Ok(Self { header, call })
     }
 
-    /// Appends it.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         writer.field(&self.header.verb);
         writer.field(&self.header.version);
@@ -104,22 +101,23 @@ impl SpiBody {
     }
 }
 
-/// Length of SPxU, and of the part of SPxI and SPxO that they all have: identifier, version, length.
+/// The length of SPxU, and of the common prefix of SPxI and SPxO: identifier, version and length.
 const PART_LENGTH: usize = 12;
 
-/// The two structures of a verb: SPxU, which has nothing but a version, then SPxI or SPxO.
+/// The headers of a verb's two structures: SPxU, which carries only a version, followed by SPxI (request) or
+/// SPxO (reply).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Parts {
     in_out_version: u32,
     version: u32,
-    /// Whether the second one is SPxO.
+    /// Whether the second structure is SPxO.
     reply: bool,
-    /// Bytes of the second one behind its first twelve.
+    /// The length of the second structure after its 12-byte prefix.
     more: usize,
 }
 
 impl Parts {
-    /// Reads both; `letter` is the x of their identifiers.
+    /// Decodes both headers. `letter` is the verb's `x` in the identifiers SPxU, SPxI and SPxO.
     fn decode(reader: &mut Reader<'_>, letter: u8) -> Result<Self, DecodeError> {
         reader.struc_id("SPxU", [b'S', b'P', letter, b'U'])?;
         let in_out_version = reader.field("SPxU", "Version")?;
@@ -142,7 +140,7 @@ impl Parts {
     }
 }
 
-/// The Length of a structure, less what has been read of it.
+/// Reads a structure's Length field and returns the number of bytes after the common prefix.
 fn length(reader: &mut Reader<'_>, structure: &'static str) -> Result<usize, DecodeError> {
     let at_length = reader.clone();
     let length: u32 = reader.field(structure, "Length")?;

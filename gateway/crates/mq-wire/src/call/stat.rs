@@ -11,31 +11,31 @@ wire_struct! {
     /// The status report.
     pub struct Mqsts, "MQSTS", id b"STAT", initial version 1 {
         version 1, length 224 {
-            /// Completion code of the first failure.
+            /// The completion code of the first failed put.
             comp_code: CompCode = CompCode::OK,
-            /// Reason of the first failure.
+            /// The reason code of the first failed put.
             reason: Reason = Reason::NONE,
-            /// Puts that succeeded.
+            /// The number of puts that succeeded.
             put_success_count: i32 = 0,
-            /// Puts with a warning.
+            /// The number of puts that completed with a warning.
             put_warning_count: i32 = 0,
-            /// Puts that failed.
+            /// The number of puts that failed.
             put_failure_count: i32 = 0,
-            /// Kind of the object of the first failure.
+            /// The object type of the first failure.
             object_type: ObjectType = ObjectType::Q,
-            /// Its name.
+            /// The object name of the first failure.
             object_name: ObjectName = ObjectName::BLANK,
-            /// Its queue manager.
+            /// The queue manager name of the first failure.
             object_q_mgr_name: QMgrName = QMgrName::BLANK,
-            /// Its name after resolution.
+            /// The object name after name resolution.
             resolved_object_name: ObjectName = ObjectName::BLANK,
-            /// Its queue manager after resolution.
+            /// The queue manager name after name resolution.
             resolved_q_mgr_name: QMgrName = QMgrName::BLANK,
         }
         version 2, length 272 {
             /// Long object name.
             object_string: Mqcharv = Mqcharv::default(),
-            /// Subscription.
+            /// The subscription name.
             sub_name: Mqcharv = Mqcharv::default(),
             /// Options of the open that failed.
             open_options: OpenOptions = OpenOptions::empty(),
@@ -45,23 +45,21 @@ wire_struct! {
     }
 }
 
-/// Request and reply of MQSTAT.
+/// An MQSTAT request or reply.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StatBody {
-    /// 0 is asynchronous puts.
+    /// The type of status requested; 0 selects asynchronous puts.
     pub stat_type: u32,
-    /// The report.
+    /// The status report.
     pub sts: Mqsts,
 }
 
 impl StatBody {
-    /// Reads it.
     pub fn decode(body: &Bytes, coding: Coding) -> Result<Self, DecodeError> {
         let reader = &mut Reader::new(body, coding);
         Ok(Self { stat_type: reader.field("MQSTAT", "Type")?, sts: Mqsts::decode(reader)? })
     }
 
-    /// Appends it.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         writer.field(&self.stat_type);
         self.sts.encode(writer);

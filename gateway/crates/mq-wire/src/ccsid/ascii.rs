@@ -1,5 +1,6 @@
-//! The pages whose lower half is ASCII: the characters of the upper half, as IBM (CDRA) and Microsoft publish them. Bytes
-//! that a Windows page does not define are the control characters of the same number, so that every page is one-to-one.
+//! Code pages whose lower half is ASCII. The tables give the upper half, as published by IBM (CDRA) and
+//! Microsoft. A byte that a Windows page leaves undefined maps to the control character with the same number,
+//! so that every page is one-to-one.
 
 /// 437: DOS in the US, 0x80 to 0xFF.
 pub(super) const CP437: &str = "\
@@ -34,11 +35,11 @@ pub(super) const CP1250: &str = "\
     ŕáâăäĺćçčéęëěíîď\
     đńňóôőö÷řůúűüýţ˙";
 
-/// 1252: Windows in Western Europe, 0x80 to 0x9F; above it is ISO 8859-1.
+/// 1252: Windows in Western Europe, 0x80 to 0x9F. Higher bytes match ISO 8859-1.
 pub(super) const CP1252: &str = "\
     €\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8D}Ž\u{8F}\
     \u{90}‘’“”•–—˜™š›œ\u{9D}žŸ";
 
-/// What 923 (ISO 8859-15) has at other places than ISO 8859-1.
+/// The bytes in which 923 (ISO 8859-15) differs from ISO 8859-1.
 pub(super) const CP923: &[(u8, char)] =
     &[(0xA4, '€'), (0xA6, 'Š'), (0xA8, 'š'), (0xB4, 'Ž'), (0xB8, 'ž'), (0xBC, 'Œ'), (0xBD, 'œ'), (0xBE, 'Ÿ')];

@@ -1,17 +1,17 @@
-//! A character set with the byte order that goes with it: bytes to characters and back. What is done about characters that
-//! do not exist is for the caller to say.
+//! Conversion between bytes and characters for one character set and byte order. The caller decides how to
+//! handle unmappable characters.
 
 use super::pages::{ASCII, Family, Page};
 use crate::{ByteOrder, Ccsid, Encoding};
 
-/// A character set that is known here.
+/// A supported character set.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Charset {
-    /// One byte a character.
+    /// A single-byte code page.
     Page(&'static Page),
-    /// 1208.
+    /// CCSID 1208.
     Utf8,
-    /// 1200, 13488, 17584.
+    /// CCSID 1200, 13488 or 17584.
     Utf16(ByteOrder),
 }
 
@@ -27,7 +27,7 @@ impl PartialEq for Charset {
 }
 
 impl Charset {
-    /// The character set with this number; the encoding says the byte order of UTF-16.
+    /// Looks up the character set for `ccsid`. `encoding` determines the byte order of UTF-16.
     pub(crate) fn of(ccsid: Ccsid, encoding: Encoding) -> Option<Self> {
         match ccsid {
             Ccsid::UTF_8 => Some(Self::Utf8),
@@ -37,7 +37,7 @@ impl Charset {
         }
     }
 
-    /// What kind of page it is, of a single-byte one.
+    /// Returns the family of a single-byte code page, or `None` for UTF-8 and UTF-16.
     pub(crate) fn family(self) -> Option<Family> {
         match self {
             Self::Page(page) => Some(page.family),
@@ -45,8 +45,8 @@ impl Charset {
         }
     }
 
-    /// Calls `each` with every character; `None` for a byte that the page does not define. The error is the offset at
-    /// which the bytes are no text: where a sequence of UTF-8 or a surrogate of UTF-16 is broken.
+    /// Calls `each` with every character, or with `None` for a byte that the code page does not define. Fails
+    /// with the offset of the first invalid UTF-8 or UTF-16 sequence.
     pub(crate) fn decode(self, bytes: &[u8], mut each: impl FnMut(Option<char>)) -> Result<(), usize> {
         match self {
             Self::Page(page) => bytes.iter().for_each(|byte| each(page.character(*byte))),
@@ -73,7 +73,7 @@ impl Charset {
         Ok(())
     }
 
-    /// Appends a character; false, and nothing, if it does not exist here.
+    /// Appends a character. Returns `false` and appends nothing if this character set lacks it.
     #[must_use]
     pub(crate) fn encode(self, character: char, out: &mut Vec<u8>) -> bool {
         match self {
@@ -94,7 +94,7 @@ impl Charset {
         true
     }
 
-    /// Appends what stands for a character that does not exist: SUB (0x3F in EBCDIC, else 0x1A).
+    /// Appends the substitution character SUB (0x3F in EBCDIC, otherwise 0x1A).
     pub(crate) fn substitute(self, out: &mut Vec<u8>) {
         match self {
             Self::Page(page) => out.push(page.substitute()),

@@ -1,55 +1,57 @@
-//! Text from one character set to another, as a queue manager converts message data.
+//! Text conversion between character sets, as a queue manager does it for message data.
 
 use super::charset::Charset;
 use super::pages::Family;
 use crate::{Ccsid, Encoding};
 
-/// What becomes of the EBCDIC newline, 0x15, outside of EBCDIC: the setting `ConvEBCDICNewline` of a queue manager. A line
-/// feed goes to 0x25 always, and from EBCDIC to EBCDIC the pages decide.
+/// How the EBCDIC newline (0x15) is converted to a non-EBCDIC character set. This is the queue manager
+/// setting `ConvEBCDICNewline`. A line feed always converts to EBCDIC 0x25, and conversion between EBCDIC
+/// pages follows the code page tables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum EbcdicNewline {
-    /// It becomes a line feed.
+    /// Convert the newline to a line feed.
     #[default]
     NlToLf,
-    /// It becomes what the pages say: U+0085.
+    /// Follow the code page tables, which map the newline to U+0085.
     Table,
-    /// As [`EbcdicNewline::Table`] for ISO pages, as [`EbcdicNewline::NlToLf`] for others.
+    /// Use [`EbcdicNewline::Table`] for ISO code pages, and [`EbcdicNewline::NlToLf`] for all others.
     Iso,
 }
 
-/// Which of two character sets is not known.
+/// The error for an unsupported source or target character set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum UnknownCcsid {
-    /// That of the bytes there are.
+    /// The source character set is unsupported.
     #[error("cannot convert from character set {}", .0.0)]
     Source(Ccsid),
-    /// The one asked for.
+    /// The target character set is unsupported.
     #[error("cannot convert to character set {}", .0.0)]
     Target(Ccsid),
 }
 
-/// Bytes that are no text of their character set.
+/// The error for bytes that are invalid in their character set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("invalid text for its character set at offset {offset}")]
 pub struct InvalidText {
-    /// Where.
+    /// The offset of the first invalid byte.
     pub offset: usize,
 }
 
-/// Converts text of one character set to another.
+/// Converts text from one character set to another.
 ///
-/// A character that the target has not got becomes the substitution character, 0x1A or in EBCDIC 0x3F, and so does a byte
-/// that the source does not define: that is no error in MQ. Broken UTF-8 and UTF-16 is one.
+/// As in MQ, a character that the target lacks, or a byte that the source does not define, is not an error.
+/// It becomes the substitution character (0x3F in EBCDIC, otherwise 0x1A). Invalid UTF-8 or UTF-16 is an
+/// error.
 #[derive(Debug, Clone)]
 pub struct Converter {
     from: Charset,
     to: Charset,
     newline_to_line_feed: bool,
-    /// What each byte of a single-byte page becomes.
+    /// The precomputed output for each byte, if the source is a single-byte code page.
     map: Option<Box<[Encoded; 256]>>,
 }
 
-/// One character in the target.
+/// One character, encoded in the target character set.
 #[derive(Debug, Clone, Copy, Default)]
 struct Encoded {
     bytes: [u8; 4],
@@ -58,7 +60,8 @@ struct Encoded {
 }
 
 impl Converter {
-    /// A converter, if both are known. An encoding counts for UTF-16, which has its integers' byte order.
+    /// Creates a converter, or fails if either character set is unsupported. The encodings matter only for
+    /// UTF-16, which uses their integer byte order.
     pub fn new(
         from: (Ccsid, Encoding),
         to: (Ccsid, Encoding),
@@ -90,13 +93,12 @@ impl Converter {
         Ok(converter)
     }
 
-    /// Whether bytes stay what they are.
+    /// Returns `true` if the source and target are the same character set.
     pub fn is_identity(&self) -> bool {
         self.from == self.to
     }
 
-    /// Appends the converted text, and says how many characters became the substitution character. Nothing is appended
-    /// in case of an error.
+    /// Appends the converted text and returns the number of substituted characters. Appends nothing on error.
     pub fn convert(&self, bytes: &[u8], out: &mut Vec<u8>) -> Result<usize, InvalidText> {
         let (start, mut substituted) = (out.len(), 0);
         out.reserve(bytes.len());
@@ -128,7 +130,7 @@ impl Converter {
         })
     }
 
-    /// Appends a character, or the substitution character and says false.
+    /// Appends a character. If it cannot be mapped, appends the substitution character and returns `false`.
     fn append(&self, character: Option<char>, out: &mut Vec<u8>) -> bool {
         let is_newline = character == Some('\u{85}') && self.newline_to_line_feed;
         let character = if is_newline { Some('\n') } else { character };

@@ -1,8 +1,8 @@
-//! The EBCDIC pages: what each of the 256 bytes is in ISO 8859-1, as IBM publishes it in its character data registry
-//! (CDRA). All of these pages have the characters of ISO 8859-1 and no other, at places of their own. Pages 1140 to 1149
-//! are the same with the euro sign for the currency sign and follow from these, see `pages`.
+//! The EBCDIC code pages, as tables from each of the 256 bytes to ISO 8859-1, taken from IBM's character data
+//! registry (CDRA). Each page is a permutation of ISO 8859-1. The `pages` module derives 1140 to 1149 from
+//! these tables by replacing the currency sign with the euro sign.
 //!
-//! 0x15 is U+0085 and 0x25 U+000A here, as in the registry; what a newline becomes is for the converter to say.
+//! As in the registry, 0x15 maps to U+0085 and 0x25 to U+000A. Newline translation is left to the converter.
 
 /// 37: US, Canada, Netherlands, Portugal, Brazil.
 #[rustfmt::skip]

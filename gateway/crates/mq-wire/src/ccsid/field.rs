@@ -1,14 +1,14 @@
 //! Fixed-length character fields, which are held in ISO 8859-1 and converted when they are read or written.
 //!
-//! A UTF-8 field with characters outside ISO 8859-1 is held as its UTF-8 bytes, so that it reaches another UTF-8 peer
-//! intact. ISO 8859-1 text is practically never valid UTF-8, which tells the two apart.
+//! A UTF-8 field with characters outside ISO 8859-1 is held as its UTF-8 bytes, so that it reaches another
+//! UTF-8 peer intact. ISO 8859-1 text is practically never valid UTF-8, which tells the two apart.
 
 use std::borrow::Cow;
 
 use super::{encode_text, names};
 use crate::Ccsid;
 
-/// Converts a blank-padded field from the character set `ccsid` to the form in which it is held.
+/// Converts a blank-padded field from the character set `ccsid` to the in-memory form.
 pub fn decode_field(field: &mut [u8], ccsid: Ccsid) {
     if let Some(names) = names(ccsid) {
         field.iter_mut().for_each(|byte| *byte = names.to_latin_1[usize::from(*byte)]);
@@ -22,7 +22,8 @@ pub fn decode_field(field: &mut [u8], ccsid: Ccsid) {
     }
 }
 
-/// Converts a held field to the character set `ccsid`. Text that outgrows the field is cut between two characters.
+/// Converts an in-memory field to the character set `ccsid`. Text that outgrows the field is truncated at a
+/// character boundary.
 pub fn encode_field(field: &mut [u8], ccsid: Ccsid) {
     if let Some(names) = names(ccsid) {
         field.iter_mut().for_each(|byte| *byte = names.from_latin_1[usize::from(*byte)]);
@@ -33,12 +34,13 @@ pub fn encode_field(field: &mut [u8], ccsid: Ccsid) {
     }
 }
 
-/// Returns the text of a held field.
+/// Returns the text of an in-memory field.
 pub fn field_text(field: &[u8]) -> Cow<'_, str> {
     str::from_utf8(field).map_or_else(|_| field.iter().copied().map(char::from).collect(), Cow::Borrowed)
 }
 
-/// Returns a held field of `length` bytes for a peer that uses `ccsid`. Characters that the peer lacks become `?`.
+/// Returns an in-memory field of `length` bytes for a peer that uses `ccsid`. Characters that the peer's
+/// character set lacks become `?`.
 pub fn text_field(text: &str, length: usize, ccsid: Ccsid) -> Vec<u8> {
     let ccsid = if ccsid.is_known() && !ccsid.is_utf_16() { ccsid } else { Ccsid::LATIN_1 };
     let mut field = Vec::with_capacity(length);
@@ -51,7 +53,7 @@ pub fn text_field(text: &str, length: usize, ccsid: Ccsid) -> Vec<u8> {
             _ => break,
         }
     }
-    // Only UTF-8 can leave a gap, where a character did not fit.
+    // Only UTF-8 can leave unused bytes, when a multi-byte character does not fit.
     field.resize(length, b' ');
     decode_field(&mut field, ccsid);
     field

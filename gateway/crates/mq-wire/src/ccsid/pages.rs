@@ -1,24 +1,24 @@
-//! The single-byte pages by number: what each byte is, where each character lies, and the way of names to ISO 8859-1 and
-//! back. Pages of more than one byte a character are not here; UTF-8 and UTF-16 are in `charset`.
+//! Single-byte code pages by CCSID: mappings between bytes and characters, and a lossless mapping to ISO
+//! 8859-1 for names. UTF-8 and UTF-16 are in `charset`.
 
 use std::sync::OnceLock;
 
 use super::ascii::{CP437, CP850, CP923, CP1250, CP1252};
 use super::ebcdic::{CP37, CP273, CP277, CP278, CP280, CP284, CP285, CP297, CP500, CP871, CP1047};
 
-/// A page.
+/// A single-byte code page.
 #[derive(Debug)]
 pub(crate) struct Page {
     ccsid: i32,
     /// The code point of each byte; [`UNDEFINED`] where there is none.
     codes: [u16; 256],
-    /// EBCDIC, ISO 8859, or another extension of ASCII.
+    /// The page's family: EBCDIC, ISO 8859, or another extension of ASCII.
     pub(crate) family: Family,
     places: OnceLock<Places>,
     names: OnceLock<Names>,
 }
 
-/// What kind of page it is, which decides about newlines and the substitution character.
+/// The family of a code page, which determines newline handling and the substitution character.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Family {
     Ebcdic,
@@ -26,21 +26,21 @@ pub(crate) enum Family {
     Pc,
 }
 
-/// Where each character is.
+/// The reverse mapping of a code page, from code points to bytes.
 #[derive(Debug)]
 struct Places {
-    /// The bytes of the code points below 256, for most of which this is all.
+    /// The bytes for code points below 256, which cover most lookups.
     low: [Option<u8>; 256],
-    /// Each code point with its byte, in the order of code points.
+    /// All pairs of code point and byte, sorted by code point.
     all: Vec<(u16, u8)>,
 }
 
-/// The bytes of a page as ISO 8859-1 and back, one-to-one.
+/// A one-to-one mapping between a code page's bytes and ISO 8859-1.
 #[derive(Debug)]
 pub(crate) struct Names {
-    /// ISO 8859-1 of each byte.
+    /// The ISO 8859-1 value of each byte.
     pub(crate) to_latin_1: [u8; 256],
-    /// The byte of each character of ISO 8859-1.
+    /// The byte for each ISO 8859-1 value.
     pub(crate) from_latin_1: [u8; 256],
 }
 
@@ -48,12 +48,12 @@ const UNDEFINED: u16 = 0xFFFF;
 const EURO: u16 = 0x20AC;
 
 impl Page {
-    /// The page with this number.
+    /// Looks up the code page for `ccsid`.
     pub(crate) fn of(ccsid: i32) -> Option<&'static Self> {
         PAGES.iter().find(|page| page.ccsid == ccsid)
     }
 
-    /// The character of this byte.
+    /// Returns the character that `byte` encodes, if it is defined.
     pub(crate) fn character(&self, byte: u8) -> Option<char> {
         match self.codes[usize::from(byte)] {
             UNDEFINED => None,
@@ -61,7 +61,7 @@ impl Page {
         }
     }
 
-    /// The byte of this character.
+    /// Returns the byte that encodes `character`, if there is one.
     pub(crate) fn byte(&self, character: char) -> Option<u8> {
         let code = u16::try_from(u32::from(character)).ok()?;
         let places = self.places.get_or_init(|| {
@@ -83,14 +83,17 @@ impl Page {
         Some(places.all[place].1)
     }
 
-    /// What stands for a character that the page has not got: SUB, in EBCDIC and in ASCII.
+    /// Returns the substitution character SUB, which replaces characters that the page lacks.
     pub(crate) fn substitute(&self) -> u8 {
         if self.family == Family::Ebcdic { 0x3F } else { 0x1A }
     }
 
-    /// How names and other fixed fields go to ISO 8859-1 and back without loss: characters that both have go to each
-    /// other, what is left on either side pairs up in order. (For 850 those are the 32 box characters and the 32
-    /// control characters above 0x7F; for an EBCDIC page with the euro sign it pairs with the currency sign.)
+    /// Returns the lossless mapping to and from ISO 8859-1 that is used for names and other fixed-length
+    /// fields.
+    ///
+    /// Characters that both sets contain map to each other, and the remaining bytes are paired in order. In
+    /// page 850, the 32 box characters pair with the 32 control characters above 0x7F. In an EBCDIC page with
+    /// the euro sign, that sign pairs with the currency sign.
     pub(crate) fn names(&self) -> &Names {
         self.names.get_or_init(|| {
             let mut names = Names { to_latin_1: [0; 256], from_latin_1: [0; 256] };
@@ -146,7 +149,8 @@ const fn wide(latin_1: &[u8; 256]) -> [u16; 256] {
     codes
 }
 
-/// Every page known here. 858 is 850 with the euro sign for the dotless i; 5348 is 1252 as IBM numbers it since the euro.
+/// The supported one-to-one code pages. 858 is 850 with the euro sign in place of the dotless i. 5348 is
+/// IBM's number for 1252 with the euro sign.
 static PAGES: [Page; 29] = [
     Page::new(819, Family::Iso, LATIN_1),
     Page::new(437, Family::Pc, replaced(LATIN_1, 0x80, CP437)),
@@ -179,7 +183,7 @@ static PAGES: [Page; 29] = [
     Page::new(5348, Family::Pc, replaced(LATIN_1, 0x80, CP1252)),
 ];
 
-/// 367: ASCII, and nothing above. Not among [`PAGES`], which are all one-to-one.
+/// CCSID 367, 7-bit ASCII. It is kept out of [`PAGES`] because those are all one-to-one.
 pub(crate) static ASCII: Page = Page::new(367, Family::Iso, {
     let mut codes = LATIN_1;
     let mut byte = 0x80;
@@ -211,7 +215,8 @@ const LATIN_9: [u16; 256] = {
     codes
 };
 
-/// The codes with these characters from `first` on. The characters are in UTF-8, of at most three bytes each.
+/// Returns `codes` with the entries starting at `first` replaced by `characters`. Each character must take at
+/// most three bytes in UTF-8.
 const fn replaced(mut codes: [u16; 256], first: usize, characters: &str) -> [u16; 256] {
     let bytes = characters.as_bytes();
     let (mut at, mut byte) = (0, first);
@@ -291,7 +296,8 @@ mod tests {
         assert!(Page::of(943).is_none() && Page::of(0).is_none() && Page::of(-1).is_none());
     }
 
-    /// What iconv makes of these bytes, or nothing if it is not here or does not know the page.
+    /// Decodes `bytes` with iconv. Returns `None` if iconv is not installed or does not support the code
+    /// page.
     fn iconv(name: &str, bytes: &[u8]) -> Option<Vec<u16>> {
         let mut child = Command::new("iconv")
             .args(["-f", name, "-t", "UTF-16BE"])
@@ -300,15 +306,16 @@ mod tests {
             .stderr(Stdio::null())
             .spawn()
             .ok()?;
-        // An iconv that does not know the page ends before it reads.
+        // The write can fail, because iconv exits without reading if it does not support the code page.
         let _ = child.stdin.take()?.write_all(bytes);
         let output = child.wait_with_output().ok()?;
         let pairs = output.stdout.chunks_exact(2);
         output.status.success().then(|| pairs.map(|pair| u16::from_be_bytes([pair[0], pair[1]])).collect())
     }
 
-    /// Where iconv of glibc is not as the registry has it: it takes capital for small thorn, É for the backslash, and an
-    /// overline for the macron. Its pages 1143, 1146 and 1149, made of the same ones later, are as here.
+    /// The bytes where glibc's iconv differs from IBM's registry: it has a capital for the small thorn, É for
+    /// the backslash, and an overline for the macron. Its derived pages 1143, 1146 and 1149 match the tables
+    /// here.
     const KNOWN: &[(i32, &[u8])] = &[(278, &[0x71, 0xE0]), (285, &[0xA1]), (871, &[0x4A, 0xC0])];
 
     #[test]

@@ -1,5 +1,5 @@
-//! Feedback codes. A report of an exception carries a [`Reason`](crate::Reason) in their place:
-//! the numbers never overlap.
+//! Feedback codes. An exception report carries a [`Reason`](crate::Reason) in the same field, and the two
+//! ranges do not overlap.
 
 constants! {
     /// Why a report was sent, or why a message is on the dead-letter queue.

@@ -1,18 +1,18 @@
-//! Format names: what the data after a descriptor or header is.
+//! Format names, which identify the type of the data that follows a descriptor or header.
 
 use crate::FormatName;
 
-/// Declares the built-in names: constant, bytes, what the data is.
+/// Declares the built-in format names from a constant name, the encoded name and a description.
 macro_rules! formats {
     ($($constant:ident = $name:literal, $meaning:literal;)+) => {
         impl FormatName {
             $(#[doc = concat!("`MQFMT_", stringify!($constant), "`: ", $meaning)]
             pub const $constant: Self = Self::literal($name);)+
 
-            /// Every name above.
+            /// All built-in format names.
             pub const BUILT_IN: &'static [Self] = &[$(Self::$constant),+];
 
-            /// The name of the constant in the manuals, of a built-in name or none at all.
+            /// Returns the name of the `MQFMT_*` constant for a built-in or blank format.
             pub fn constant(&self) -> Option<&'static str> {
                 match self.as_bytes() {
                     b"        " => Some("MQFMT_NONE"),
@@ -25,7 +25,7 @@ macro_rules! formats {
 }
 
 impl FormatName {
-    /// MQFMT_NONE: nothing is said about the data.
+    /// MQFMT_NONE: the format of the data is unspecified.
     pub const NONE: Self = Self::BLANK;
 }
 

@@ -1,7 +1,7 @@
-//! Reason codes. The sentences say what a person can do about it.
+//! Reason codes. Each code has a description, which suggests a remedy where there is one.
 //!
-//! Those of commands (MQRCCF; the IBM MQ reference, "PCF reason codes") are in a block of their own and keep the CCF in
-//! their names: both families have a SUPPRESSED_BY_EXIT.
+//! The PCF reason codes (MQRCCF; see "PCF reason codes" in the IBM MQ reference) are in a separate block.
+//! Their names keep the `CCF_` prefix because both families have a SUPPRESSED_BY_EXIT.
 
 constants! {
     /// A reason code.
@@ -943,7 +943,7 @@ constants! {
 }
 
 impl Reason {
-    /// Short for [`Reason::STORAGE_MEDIUM_FULL`].
+    /// An alias for [`Reason::STORAGE_MEDIUM_FULL`].
     pub const MEDIUM_FULL: Self = Self::STORAGE_MEDIUM_FULL;
     /// An earlier name of [`Reason::ADAPTER_SERV_LOAD_ERROR`].
     pub const SERVER_LOAD_ERROR: Self = Self::ADAPTER_SERV_LOAD_ERROR;
@@ -962,7 +962,7 @@ impl Reason {
     }
 }
 
-/// Second names of some codes.
+/// Alternative names that `Reason::from_name` also accepts.
 const SYNONYMS: &[(&str, i32)] = &[
     ("MQRC_TRUNCATED", 2120),
     ("MQRC_SERVER_LOAD_ERROR", 2130),

@@ -1,9 +1,10 @@
-//! From one encoding and character set to another: what every part of a message needs.
+//! Converts integers and text from one encoding and character set to another. Used for every part of a
+//! message.
 
 use crate::ccsid::Charset;
 use crate::{ByteOrder, Ccsid, Coding, Converter, EbcdicNewline, Encoding, Field, Reason, UnknownCcsid};
 
-/// An encoding with a character set.
+/// A numeric encoding and a character set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Form {
     pub(super) encoding: Encoding,
@@ -16,33 +17,34 @@ impl Form {
     }
 }
 
-/// The way from one form to another.
+/// Converts integers and text from one [`Form`] to another.
 #[derive(Debug)]
 pub(super) struct Between {
     pub(super) from: Form,
     pub(super) to: Form,
     newline: EbcdicNewline,
-    /// None if text stays as it is.
+    /// The text converter, or `None` if text needs no conversion.
     text: Option<Converter>,
-    /// A blank of the target.
+    /// A blank, encoded in the target character set.
     blank: Vec<u8>,
 }
 
 impl Between {
-    /// The way, or what is not known of its ends: 2111 to 2118. `numbers` says whether there are integers to convert.
+    /// Creates a transcoder, or fails with a reason from 2111 to 2118 if an encoding or character set is
+    /// unsupported. Set `numbers` if the data contains integers.
     pub(super) fn new(from: Form, to: Form, newline: EbcdicNewline, numbers: bool) -> Result<Self, Reason> {
         check_encodings(from.encoding, to.encoding, numbers)?;
         let mut between = Self::numbers_only(from, to, newline);
         between.text = between.converter(from.ccsid)?;
         if let Some(charset) = Charset::of(to.ccsid, to.encoding) {
             between.blank.clear();
-            // Every character set has a blank.
+            // This cannot fail, because every character set has a blank.
             _ = charset.encode(' ', &mut between.blank);
         }
         Ok(between)
     }
 
-    /// A way on which no text is known to lie: each string names its own set.
+    /// Creates a transcoder for data in which each string specifies its own character set.
     pub(super) fn embedded(from: Form, to: Form, newline: EbcdicNewline) -> Result<Self, Reason> {
         check_encodings(from.encoding, to.encoding, true)?;
         Charset::of(to.ccsid, to.encoding).ok_or(Reason::TARGET_CCSID_ERROR)?;
@@ -65,7 +67,7 @@ impl Between {
         }
     }
 
-    /// The same way for text in another set.
+    /// Returns a copy of this transcoder with a different source character set.
     pub(super) fn with_source(&self, ccsid: Ccsid) -> Result<Self, Reason> {
         Ok(Self {
             from: Form { ccsid, ..self.from },
@@ -76,7 +78,7 @@ impl Between {
         })
     }
 
-    /// Whether text stays as it is.
+    /// Returns `true` if text needs no conversion.
     pub(super) fn keeps_text(&self) -> bool {
         self.text.is_none()
     }
@@ -85,18 +87,18 @@ impl Between {
         self.from.encoding.byte_order() != self.to.encoding.byte_order()
     }
 
-    /// The integer at this offset of what was put, if it is there.
+    /// Reads the integer at `offset` in the source data, or returns `None` if it is out of bounds.
     pub(super) fn integer(&self, bytes: &[u8], offset: usize) -> Option<i32> {
         let end = offset.checked_add(4)?;
         bytes.get(offset..end).map(|bytes| i32::read(bytes, self.from.coding()))
     }
 
-    /// The length or count at this offset.
+    /// Reads a non-negative length or count at `offset`.
     pub(super) fn count(&self, bytes: &[u8], offset: usize) -> Option<usize> {
         self.integer(bytes, offset).and_then(|value| usize::try_from(value).ok())
     }
 
-    /// Puts an integer over what is at this offset. Only for offsets at which something was written.
+    /// Overwrites the integer at `offset` in the output. That offset must already have been written.
     pub(super) fn put_at(&self, value: i32, out: &mut [u8], offset: usize) {
         if let Some(place) = out.get_mut(offset..offset + 4) {
             place.copy_from_slice(&self.bytes(value));
@@ -110,7 +112,7 @@ impl Between {
         }
     }
 
-    /// Appends numbers of so many bytes each.
+    /// Appends numbers of `width` bytes each, in the target byte order.
     pub(super) fn numbers(&self, bytes: &[u8], width: usize, out: &mut Vec<u8>) {
         if !self.swaps() {
             return out.extend_from_slice(bytes);
@@ -120,7 +122,7 @@ impl Between {
         }
     }
 
-    /// Appends text, however long it becomes.
+    /// Appends converted text, whose length may change.
     pub(super) fn text(&self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Reason> {
         match &self.text {
             None => out.extend_from_slice(bytes),
@@ -131,8 +133,8 @@ impl Between {
         Ok(())
     }
 
-    /// Appends text that must stay as long as it is: padded with blanks, or without the blanks at its end and what
-    /// follows its first zero if it grew.
+    /// Appends converted text at its original length, padding with blanks if it shrinks. If it grows,
+    /// trailing blanks and everything from the first zero are dropped to make it fit.
     pub(super) fn fixed_text(&self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Reason> {
         let (start, end) = (out.len(), out.len() + bytes.len());
         self.text(bytes, out)?;
@@ -147,7 +149,7 @@ impl Between {
         Ok(())
     }
 
-    /// Appends blanks up to this length; zeros for what is too short for one.
+    /// Pads `out` with blanks up to length `end`. A gap that is too short for a blank is filled with zeros.
     pub(super) fn pad(&self, end: usize, out: &mut Vec<u8>) {
         while out.len() + self.blank.len() <= end {
             out.extend_from_slice(&self.blank);
@@ -155,8 +157,8 @@ impl Between {
         out.resize(end.max(out.len()), 0);
     }
 
-    /// What counts of a string: up to the first zero, without blanks at the end. Only strings that grow are asked, and
-    /// only those of single bytes and of UTF-8 do.
+    /// Returns the string up to its first zero, without trailing blanks. Only called for strings that grow,
+    /// which are always single-byte or UTF-8.
     fn significant<'a>(&self, bytes: &'a [u8]) -> &'a [u8] {
         let blank = if self.from.ccsid.is_ebcdic() { 0x40 } else { b' ' };
         let bytes = bytes.split(|byte| *byte == 0).next().unwrap_or_default();
@@ -165,8 +167,8 @@ impl Between {
     }
 }
 
-/// Whether both encodings exist. A part of an encoding that is the same on both sides is not looked at. `numbers` needs
-/// integers to be defined. (MQENC_* in the IBM MQ reference.)
+/// Validates both encodings (MQENC_* in the IBM MQ reference). Parts that are equal on both sides are not
+/// checked, except that `numbers` always requires a defined integer encoding.
 fn check_encodings(from: Encoding, to: Encoding, numbers: bool) -> Result<(), Reason> {
     const INTEGER: i32 = !0xFF0;
     let part = |mask: i32| (from.0 & mask, to.0 & mask);
@@ -189,7 +191,7 @@ fn check_encodings(from: Encoding, to: Encoding, numbers: bool) -> Result<(), Re
     Ok(())
 }
 
-/// The reason unless it is so.
+/// Fails with `reason` unless the condition holds.
 pub(super) fn ensure(so: bool, reason: Reason) -> Result<(), Reason> {
     if so { Ok(()) } else { Err(reason) }
 }

@@ -1,10 +1,10 @@
-//! Text for IMS: pieces of a length in two bytes that counts itself, two bytes that stay, and text (the IBM MQ reference,
-//! MQFMT_IMS_VAR_STRING).
+//! Conversion of MQFMT_IMS_VAR_STRING data (see the IBM MQ reference). The data is a sequence of segments.
+//! Each has a two-byte length that includes itself, two bytes that are not converted, and text.
 
 use super::between::{Between, ensure};
 use crate::{ByteOrder, Field, Reason};
 
-/// A whole message of pieces.
+/// Converts a message that consists of IMS string segments.
 pub(super) fn message(bytes: &[u8], between: &Between, out: &mut Vec<u8>) -> Result<(), Reason> {
     let mut rest = bytes;
     while !rest.is_empty() {
@@ -18,7 +18,7 @@ pub(super) fn message(bytes: &[u8], between: &Between, out: &mut Vec<u8>) -> Res
         between.text(&piece[4..], out)?;
         let length = i16::try_from(out.len() - start).map_err(|_| Reason::CONVERTED_STRING_TOO_BIG)?;
         let mut number = Vec::with_capacity(2);
-        // In the order of the target, from that of the source.
+        // Encode the length in the source byte order, because `numbers` swaps it to the target's.
         let source = match between.from.encoding.byte_order() {
             ByteOrder::Big => length.to_be_bytes(),
             ByteOrder::Little => length.to_le_bytes(),

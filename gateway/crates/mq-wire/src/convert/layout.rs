@@ -1,20 +1,20 @@
-//! Structures of fixed length as tables: what each field is, in order. What varies in length behind them is for
-//! `variable` and `pcf` to convert.
+//! Field layout tables for the fixed parts of headers. The `variable` and `pcf` modules convert the
+//! variable-length parts.
 //!
-//! Headers that this crate has no type for (MQIIH, MQCIH, MQWIH, MQRMH, MQDH, MQEPH) are here only, since nothing but
-//! conversion reads them. Sources: the IBM MQ reference, "MQI data types".
+//! MQIIH, MQCIH, MQWIH, MQRMH, MQDH and MQEPH have no type in this crate, because only conversion reads them.
+//! The layouts are from "MQI data types" in the IBM MQ reference.
 
 use super::between::Between;
 use crate::{FormatName, Reason};
 
-/// Some fields of one kind.
+/// A run of fields of the same type.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Fields {
-    /// Text of so many bytes.
+    /// A text field with this length in bytes.
     Text(usize),
-    /// So many integers of four bytes.
+    /// This number of four-byte integers.
     Integers(usize),
-    /// Bytes that stay as they are.
+    /// This number of bytes, which are not converted.
     Bytes(usize),
 }
 
@@ -29,63 +29,66 @@ impl Fields {
     }
 }
 
-/// A header: how it is known, what is in it, and where it says what follows it.
+/// The layout of a header: its identification, its fields, and where it describes the next part.
 #[derive(Debug)]
 pub(super) struct Header {
-    /// The format that announces it.
+    /// The format name that indicates this header.
     pub(super) format: FormatName,
     /// The structure identifier.
     pub(super) id: [u8; 4],
-    /// What is returned if it is not valid.
+    /// The reason to return if the header is invalid.
     pub(super) error: Reason,
     /// Each version with the length of its fixed part.
     pub(super) versions: &'static [(i32, usize)],
     /// The fields of the newest version.
     pub(super) fields: &'static [Fields],
-    /// The offset of Encoding, which CodedCharSetId and Format follow.
+    /// The offset of the Encoding field, which is followed by CodedCharSetId and Format.
     pub(super) next: usize,
-    /// Where its length is, if it says it.
+    /// How the header's length is determined.
     pub(super) length: Length,
-    /// Whether what follows is always in the same form as it: the fields that say so are reserved.
+    /// Whether the next part always has the header's own encoding and character set. The fields that would
+    /// specify them are then reserved.
     pub(super) passes_form_on: bool,
 }
 
-/// How long a header is.
+/// How a header's length is determined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Length {
-    /// As its version says; there is no StrucLength.
+    /// The version determines the length. There is no StrucLength field.
     Version,
-    /// As its version says, and StrucLength at offset 8 agrees.
+    /// The version determines the length, and StrucLength at offset 8 must match it.
     Fixed,
-    /// As StrucLength says: this follows the fixed part.
+    /// StrucLength gives the length, which includes a variable part after the fixed part.
     Variable(More),
 }
 
-/// What follows the fixed part of a header.
+/// The kind of variable part that follows a header's fixed part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum More {
-    /// Names and values as one string.
+    /// The name/value string of an MQRFH.
     Rfh,
-    /// Folders.
+    /// The folders of an MQRFH2.
     Rfh2,
-    /// Four strings.
+    /// The four strings of an MQRMH.
     Rmh,
-    /// Records.
+    /// The object and put message records of an MQDH.
     Dh,
-    /// Parameters of a command.
+    /// The PCF parameters of an MQEPH.
     Eph,
 }
 
-/// The start that most headers share: identifier, version, length, encoding, character set, format, flags.
+/// The offset of Encoding in most headers, which start with identifier, version, length, encoding, character
+/// set, format and flags.
 const COMMON: usize = 12;
 
-/// MQMD version 1, which MQXQH holds.
+/// The fields of MQXQH, including its embedded version 1 MQMD.
 const XQH: &[Fields] = &[
     Text(4),
     Integers(1),
     Text(48),
     Text(48),
-    // MQMD from here on: up to CodedCharSetId, Format, Priority and Persistence, MsgId and CorrelId.
+    // The MQMD starts here: the fields up to CodedCharSetId, then Format, Priority, Persistence, MsgId and
+    // CorrelId.
     Text(4),
     Integers(7),
     Text(8),
@@ -97,7 +100,7 @@ const XQH: &[Fields] = &[
     Text(48),
     Text(12),
     Bytes(32),
-    // ApplIdentityData, PutApplType, and the rest.
+    // ApplIdentityData, PutApplType, PutApplName, PutDate, PutTime, ApplOriginData.
     Text(32),
     Integers(1),
     Text(28),
@@ -151,7 +154,8 @@ const CIH: &[Fields] = &[
     Text(8),
     Text(8),
     Text(8),
-    // RemoteSysId, RemoteTransId, TransactionId, FacilityLike, AttentionId, StartCode, CancelCode, NextTransactionId.
+    // RemoteSysId, RemoteTransId, TransactionId, FacilityLike, AttentionId, StartCode, CancelCode,
+    // NextTransactionId.
     Text(4),
     Text(4),
     Text(4),
@@ -176,10 +180,10 @@ const RMH: &[Fields] = &[Text(4), Integers(4), Text(8), Integers(1), Text(8), By
 
 const DH: &[Fields] = &[Text(4), Integers(4), Text(8), Integers(5)];
 
-/// With the MQCFH in it.
+/// The fields of MQEPH, including its embedded MQCFH.
 const EPH: &[Fields] = &[Text(4), Integers(4), Text(8), Integers(10)];
 
-/// The trigger message, which is no header: nothing follows it.
+/// The fields of the trigger message. It is not a header, because no data follows it.
 pub(super) const TM: &[Fields] =
     &[Text(4), Integers(1), Text(48), Text(48), Text(64), Integers(1), Text(256), Text(128), Text(128)];
 
@@ -297,7 +301,8 @@ pub(super) const HEADERS: &[Header] = &[
     },
 ];
 
-/// Appends the fields of these bytes, as many as there are bytes.
+/// Converts `bytes` field by field and appends the result. Stops at the first field that extends past the end
+/// of `bytes`.
 pub(super) fn convert(
     bytes: &[u8],
     fields: &[Fields],
@@ -334,7 +339,7 @@ mod tests {
                 header.versions.last().map(|(_, length)| *length),
                 "{header:?}"
             );
-            // Encoding, character set and format: integers, then text.
+            // Encoding and CodedCharSetId must be followed by the 8-byte Format.
             let starts: Vec<_> =
                 (0..header.fields.len()).map(|field| total(&header.fields[..field])).collect();
             let format = starts.iter().position(|start| *start == header.next + 8).unwrap();
@@ -343,8 +348,8 @@ mod tests {
         assert_eq!(total(TM), 684);
     }
 
-    /// Text fields of a structure must be text in the table, and other fields other: told by which bytes change
-    /// when text changes.
+    /// Asserts that the table marks a structure's bytes as text exactly where they belong to StrucId or to a
+    /// field named in `text`.
     fn check(title: &str, fields: &[Fields], info: &[FieldInfo], shift: usize, text: &[&str]) {
         let mut kinds = Vec::new();
         for field in fields {

@@ -1,8 +1,8 @@
-//! Commands, their answers and events (PCF): one header and its parameters, with groups in each other
-//! (the IBM MQ reference, "Structures for commands and responses").
+//! Conversion of PCF commands, responses and events, which consist of a header and parameters in possibly
+//! nested groups (see "Structures for commands and responses" in the IBM MQ reference).
 //!
-//! Strings grow and shrink as they need. A string's own CodedCharSetId counts where it is not zero, and is then that of
-//! the target; zero stays, and means that of the message.
+//! Strings may change length. A string with a non-zero CodedCharSetId is converted from that character set,
+//! and the field is set to the target's. Zero selects the message's character set and is left unchanged.
 
 use super::between::{Between, ensure};
 use super::variable::{finish, size};
@@ -10,10 +10,10 @@ use crate::{Ccsid, Reason};
 
 /// Length of MQCFH.
 const CFH: usize = 36;
-/// Offset of ParameterCount in it.
+/// The offset of ParameterCount in MQCFH.
 const PARAMETER_COUNT: usize = 32;
 
-/// A whole message of this kind.
+/// Converts a complete PCF message.
 pub(super) fn message(bytes: &[u8], strings: &Strings<'_>, out: &mut Vec<u8>) -> Result<(), Reason> {
     let between = strings.between;
     let header = bytes.get(..CFH).ok_or(Reason::PCF_ERROR)?;
@@ -23,7 +23,8 @@ pub(super) fn message(bytes: &[u8], strings: &Strings<'_>, out: &mut Vec<u8>) ->
     parameters(&bytes[CFH..], count, strings, out)
 }
 
-/// What follows the fixed part of MQEPH, which holds an MQCFH. `bytes` is all of MQEPH, `out` its converted part.
+/// Converts the parameters after the fixed part of an MQEPH, which ends with an MQCFH. `bytes` is the whole
+/// MQEPH, and `out` already holds the converted fixed part at `start`.
 pub(super) fn embedded(
     bytes: &[u8],
     between: &Between,
@@ -32,7 +33,7 @@ pub(super) fn embedded(
 ) -> Result<(), Reason> {
     /// Offset of the MQCFH.
     const HEADER: usize = 32;
-    /// MQEPH_CCSID_EMBEDDED: each string says its own.
+    /// MQEPH_CCSID_EMBEDDED: each string specifies its own character set.
     const CCSID_EMBEDDED: i32 = 1;
     let is_embedded = between.integer(bytes, 28).is_some_and(|flags| flags & CCSID_EMBEDDED != 0);
     let strings = Strings { between, default: (!is_embedded).then_some(between) };
@@ -42,16 +43,16 @@ pub(super) fn embedded(
     finish(between, out, start)
 }
 
-/// How the strings of a message go.
+/// The transcoders for one PCF message.
 #[derive(Debug)]
 pub(super) struct Strings<'a> {
-    /// The way of everything else.
+    /// The transcoder for everything except strings.
     pub(super) between: &'a Between,
-    /// The way of strings that do not say a character set; none if all have to.
+    /// The transcoder for strings that specify no character set, or `None` if every string must specify one.
     pub(super) default: Option<&'a Between>,
 }
 
-/// So many parameters, which must be all there is. A group says how many more belong to it.
+/// Converts `count` parameters, which must fill `bytes` exactly. Each group adds its members to the count.
 fn parameters(bytes: &[u8], count: usize, strings: &Strings<'_>, out: &mut Vec<u8>) -> Result<(), Reason> {
     let between = strings.between;
     let (mut rest, mut left, mut own) = (bytes, count, None);
@@ -89,8 +90,9 @@ fn parameters(bytes: &[u8], count: usize, strings: &Strings<'_>, out: &mut Vec<u
     ensure(rest.is_empty(), Reason::PCF_ERROR)
 }
 
-/// The strings of a parameter of which the integers are written already: CodedCharSetId, for a list the count, and the
-/// length of each stand at the end of those. `own` is the way of the last one that named a set of its own.
+/// Converts the strings of a parameter whose integer fields are already in `out`. The last of those fields
+/// are CodedCharSetId, the count (in a list) and the string length. `own` caches the transcoder of the last
+/// parameter that specified its own character set.
 fn string(
     parameter: &[u8],
     kind: &Kind,
@@ -147,35 +149,35 @@ fn string(
     Ok(())
 }
 
-/// The length of what lies in so many bytes.
+/// Returns `length` if it is present and at most `bytes`.
 fn inside(length: Option<usize>, bytes: usize) -> Result<usize, Reason> {
     length.filter(|length| *length <= bytes).ok_or(Reason::PCF_ERROR)
 }
 
-/// A kind of parameter (MQCFT_*).
+/// The layout of a parameter type (MQCFT_*).
 struct Kind {
-    /// Length of what every one has.
+    /// The length of the fixed part.
     fixed: usize,
-    /// Bytes at its start that are integers.
+    /// The number of leading bytes that are 32-bit integers.
     integers: usize,
     rest: Rest,
 }
 
-/// What follows the integers.
+/// The data that follows a parameter's leading integers.
 #[derive(Clone, Copy)]
 enum Rest {
     Nothing,
-    /// A number of so many bytes.
+    /// One number with this width in bytes.
     Number(usize),
-    /// As many numbers of so many bytes as the integer at 12 says.
+    /// A list of numbers with this width in bytes. The count is at offset 12.
     List(usize),
-    /// Bytes, with their length before them.
+    /// A byte string, preceded by its length.
     Bytes,
-    /// Text, with character set and length before it.
+    /// A string, preceded by its character set and length.
     String,
-    /// Texts of one length, with character set, count and length before them.
+    /// Strings of equal length, preceded by their character set, count and length.
     Strings,
-    /// As many parameters as the integer at 12 says.
+    /// A group of parameters. The count is at offset 12.
     Group,
 }
 

@@ -1,4 +1,4 @@
-//! Messages as they come out of a conversion: each format, each special value, and what happens when a part fails.
+//! Tests of message conversion: each format, each special value, and failures in part of a message.
 
 mod commands;
 mod headers;
@@ -28,7 +28,7 @@ fn wanted(encoding: Encoding, ccsid: Ccsid) -> Wanted {
     }
 }
 
-/// From big-endian EBCDIC to little-endian Latin-1.
+/// Converts `data` from big-endian EBCDIC to little-endian Latin-1.
 fn converted(format: FormatName, data: &[u8]) -> Converted {
     let of = described(format, BIG, E);
     convert_message(of, &Bytes::copy_from_slice(data), &wanted(LITTLE, L))
@@ -48,7 +48,7 @@ fn ebcdic(text: &str) -> Vec<u8> {
     encode_text(text, E).unwrap().into_owned()
 }
 
-/// Text and integers, in big-endian EBCDIC and in little-endian Latin-1.
+/// Encodes `parts` twice: as big-endian EBCDIC and as little-endian Latin-1.
 fn both(parts: &[Part<'_>]) -> (Vec<u8>, Vec<u8>) {
     let (mut big, mut little) = (Vec::new(), Vec::new());
     for part in parts {
@@ -93,12 +93,12 @@ fn what_is_as_wanted_is_not_touched() {
         assert_eq!((found.described, found.warning), (of, Reason::NONE), "{format}");
         assert_eq!(found.data.as_ptr(), data.as_ptr(), "{format}");
     }
-    // Other numbers, but there are none in text.
+    // The encoding differs, but text contains no numbers.
     let of = described(FormatName::STRING, BIG, L);
     let found = convert_message(of, &data, &wanted(LITTLE, L));
     assert_eq!((found.described, found.warning), (described(FormatName::STRING, LITTLE, L), Reason::NONE));
     assert_eq!(found.data.as_ptr(), data.as_ptr());
-    // Nothing to convert.
+    // An empty message has nothing to convert.
     let of = described(FormatName::NONE, BIG, E);
     let found = convert_message(of, &Bytes::new(), &wanted(LITTLE, L));
     assert_eq!((found.described, found.warning), (of, Reason::NONE));
@@ -160,7 +160,7 @@ fn what_cannot_be_converted_says_why_and_stays() {
             "{of:?} to {to:?}"
         );
     }
-    // An encoding that says nothing does no harm to text.
+    // An undefined encoding does not matter for text.
     let found =
         convert_message(described(text, Encoding(0), E), &Bytes::from_static(b"\xC1"), &wanted(LITTLE, L));
     assert_eq!((&found.data[..], found.warning), (&b"A"[..], Reason::NONE));
@@ -178,7 +178,7 @@ fn what_outgrows_the_buffer_stays() {
     assert_eq!((&found.data[..], found.warning), ("ää".as_bytes(), Reason::NONE));
     to = Wanted { buffer_length: 4, accept_truncated: false, ..to };
     assert_eq!(convert_message(of, &data, &to).warning, Reason::NONE);
-    // What did not fit before is for the caller to refuse.
+    // The caller must reject a message that already exceeded the buffer before conversion.
     to.buffer_length = 1;
     assert_eq!(convert_message(of, &data, &to).warning, Reason::NONE);
 }

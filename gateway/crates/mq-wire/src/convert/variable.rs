@@ -1,13 +1,14 @@
-//! The headers of which more follows the fixed part: MQRFH, MQRFH2, MQRMH, MQDH. (That of an embedded command is in
-//! `pcf`.) `bytes` is the whole header as StrucLength says, and its fixed part is converted already where a function
-//! here is called; `out` from `start` on is the converted header.
+//! Conversion of the variable parts of MQRFH, MQRFH2, MQRMH and MQDH. MQEPH is handled in `pcf`.
+//!
+//! In each function, `bytes` is the whole header as delimited by StrucLength. The converted fixed part is
+//! already in `out`, beginning at `start`.
 
 use super::between::{Between, ensure};
 use crate::{Ccsid, Reason};
 
 const STRUC_LENGTH: usize = 8;
 
-/// MQRFH: the string is text in the form of the header.
+/// Converts the name/value string of an MQRFH, which is in the header's character set.
 pub(super) fn rfh(bytes: &[u8], between: &Between, out: &mut Vec<u8>, start: usize) -> Result<(), Reason> {
     between.text(&bytes[32..], out).map_err(|_| Reason::RFH_STRING_ERROR)?;
     if out.len() - start != bytes.len() {
@@ -16,7 +17,8 @@ pub(super) fn rfh(bytes: &[u8], between: &Between, out: &mut Vec<u8>, start: usi
     finish(between, out, start)
 }
 
-/// MQRFH2: the folders stay in their own character set; UTF-16 has the byte order of the header's integers.
+/// Converts the folders of an MQRFH2. They keep their own character set, but UTF-16 folders follow the byte
+/// order of the header's integers.
 pub(super) fn rfh2(bytes: &[u8], between: &Between, out: &mut Vec<u8>) -> Result<(), Reason> {
     let is_utf_16 = between.integer(bytes, 32).is_some_and(|ccsid| Ccsid(ccsid).is_utf_16());
     let mut at = 36;
@@ -36,11 +38,11 @@ pub(super) fn rfh2(bytes: &[u8], between: &Between, out: &mut Vec<u8>) -> Result
     Ok(())
 }
 
-/// MQRMH: four strings wherever their lengths and offsets say. Where one of them changes its length, all four are laid
-/// out anew behind the fixed part.
+/// Converts the four strings of an MQRMH, which are located by length and offset fields. If any string
+/// changes length, all four are repacked after the fixed part.
 pub(super) fn rmh(bytes: &[u8], between: &Between, out: &mut Vec<u8>, start: usize) -> Result<(), Reason> {
     const FIXED: usize = 108;
-    /// SrcEnvLength; its offset, and three more pairs, follow.
+    /// The offset of SrcEnvLength, which starts the four pairs of length and offset.
     const PAIRS: usize = 64;
     let mut strings = Vec::with_capacity(4);
     for pair in 0..4 {
@@ -72,7 +74,8 @@ pub(super) fn rmh(bytes: &[u8], between: &Between, out: &mut Vec<u8>, start: usi
     finish(between, out, start)
 }
 
-/// MQDH: arrays of object records (two names each) and of put message records (fields as PutMsgRecFields says).
+/// Converts the object records (two names each) and put message records (laid out according to
+/// PutMsgRecFields) of an MQDH.
 pub(super) fn dh(bytes: &[u8], between: &Between, out: &mut Vec<u8>, start: usize) -> Result<(), Reason> {
     const FIXED: usize = 48;
     const FEEDBACK: i32 = 0x8;
@@ -112,14 +115,15 @@ pub(super) fn dh(bytes: &[u8], between: &Between, out: &mut Vec<u8>, start: usiz
     Ok(())
 }
 
-/// Writes the length that the structure has now.
+/// Sets StrucLength to the length of the converted structure.
 pub(super) fn finish(between: &Between, out: &mut [u8], start: usize) -> Result<(), Reason> {
     let length = out.len() - start;
     between.put_at(size(length), out, start + STRUC_LENGTH);
     Ok(())
 }
 
-/// A length as an integer. Nothing that came in a message is longer than fits, and nothing grows by more than four times.
+/// Converts a length to `i32`, saturating. Lengths from a message always fit, and conversion grows them by at
+/// most a factor of four.
 pub(super) fn size(length: usize) -> i32 {
     i32::try_from(length).unwrap_or(i32::MAX)
 }

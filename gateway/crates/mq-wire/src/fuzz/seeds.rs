@@ -1,4 +1,4 @@
-//! Messages that a queue manager converts, one of each format in every coding: where fuzzers and tests start from.
+//! Seed messages for fuzzers and tests: one for each convertible format in every coding.
 
 use bytes::BytesMut;
 
@@ -7,7 +7,8 @@ use crate::{
     ByteOrder, Ccsid, Chars, Coding, Encoding, FormatName, Mqdlh, Mqmde, Mqrfh2, Mqtm, Mqxqh, Writer,
 };
 
-/// Messages with their format and coding. What follows a header is text in the header's own form.
+/// Returns the seed messages with their format and coding. Each header is followed by text in the header's
+/// own coding.
 pub fn messages() -> Vec<(FormatName, Coding, Vec<u8>)> {
     CODINGS
         .into_iter()

@@ -1,8 +1,9 @@
-//! Commands and kinds of event (the IBM MQ reference, "MQCMD_* (Command Codes)").
+//! Command and event codes (see "MQCMD_* (Command Codes)" in the IBM MQ reference).
 
 constants! {
-    /// What an MQCFH is about: a command, or the command that is answered; an event, statistics or accounting. The
-    /// sentence is the command's name in MQSC where it has one.
+    /// The Command field of an MQCFH. It identifies a command, the command that a response belongs to, or a
+    /// kind of event, statistics or accounting message. The description is the MQSC command name, if there is
+    /// one.
     pub struct CommandId, "MQCMD_" {
         NONE = 0, "no command";
         CHANGE_Q_MGR = 1, "ALTER QMGR";

@@ -1,4 +1,5 @@
-//! Reading a message. Every length is checked before it is used, and no count makes room for more than is there.
+//! PCF decoding. Every length is checked before use, and no count causes an allocation that the input size
+//! does not justify.
 
 use std::borrow::Cow;
 
@@ -13,18 +14,18 @@ use crate::{
     ByteOrder, Ccsid, Coding, CompCode, DecodeError, DecodeErrorKind, Encoding, Field, Reader, Reason,
 };
 
-/// Reads one message from front to back.
+/// Decodes one message sequentially.
 pub(super) struct Decoder<'a> {
     reader: Reader<'a>,
-    /// The structure that is being read.
+    /// The name of the structure being decoded.
     structure: &'static str,
-    /// Its parameter, once that is read.
+    /// The id of the current parameter, once it has been read.
     parameter: Option<ParameterId>,
-    /// The field that was read last, and where it lies: what is wrong is found behind it.
+    /// The name and offset of the last field read. Errors refer to it, because a field is validated after it
+    /// is read.
     field: (&'static str, usize),
 }
 
-/// What was wanted, or what is wrong with the message.
 type Result<T> = std::result::Result<T, PcfError>;
 
 impl<'a> Decoder<'a> {
@@ -33,7 +34,7 @@ impl<'a> Decoder<'a> {
         Self { reader, structure: Header::TITLE, parameter: None, field: ("Type", 0) }
     }
 
-    /// The header and its ParameterCount.
+    /// Decodes the header and returns it with its ParameterCount.
     pub(super) fn header(&mut self) -> Result<(Header, usize)> {
         let message_type: Type = self.next("Type")?;
         let is_message = message_type.is_message();
@@ -59,12 +60,12 @@ impl<'a> Decoder<'a> {
         Ok((Header { message_type, version, command, msg_seq_number, control, comp_code, reason }, count))
     }
 
-    /// The parameters of the header.
+    /// Decodes the `count` top-level parameters.
     pub(super) fn parameters(&mut self, count: usize) -> Result<Vec<Parameter>> {
         self.members(count, Reason::CCF_CFH_PARM_COUNT_ERROR, 0)
     }
 
-    /// Nothing may follow the last parameter.
+    /// Fails if any bytes follow the last parameter.
     pub(super) fn end(&self) -> Result<()> {
         let left = self.reader.rest().len();
         if left == 0 {
@@ -75,10 +76,11 @@ impl<'a> Decoder<'a> {
         Err(PcfError { reason: Reason::CCF_MSG_LENGTH_ERROR, parameter: None, error })
     }
 
-    /// So many parameters, as the field that was just read says. The reason is that of more than there are.
+    /// Decodes `count` parameters, where `count` is the field just read. Fails with the reason `too_many` if
+    /// the input holds fewer.
     fn members(&mut self, count: usize, too_many: Reason, depth: usize) -> Result<Vec<Parameter>> {
         let (structure, parameter, field) = (self.structure, self.parameter, self.field);
-        // Grows with what is read: a count is only a claim.
+        // Do not preallocate, because `count` is untrusted.
         let mut members = Vec::new();
         while members.len() < count {
             if self.reader.rest().is_empty() {
@@ -138,7 +140,7 @@ impl<'a> Decoder<'a> {
                 let bytes = self.string("FilterValueLength", "FilterValue", more, reason)?;
                 ParameterValue::BytesFilter { operator, bytes: Bytes::copy_from_slice(bytes) }
             }
-            // The only one left of those that have a kind.
+            // GROUP is the only remaining parameter type.
             _ => {
                 let reason = Reason::CCF_CFGR_PARM_COUNT_ERROR;
                 let count = self.length("ParameterCount", reason)?;
@@ -149,7 +151,8 @@ impl<'a> Decoder<'a> {
         Ok(Parameter { id, value })
     }
 
-    /// How many bytes of the structure follow its fixed part. All of them are there.
+    /// Reads and validates StrucLength, and returns the length of the variable part. Fails unless the input
+    /// contains the whole structure.
     fn struc_length(&mut self, kind: &Kind, start: usize) -> Result<usize> {
         let length: i32 = self.next("StrucLength")?;
         let (found, whole) = (length, usize::try_from(length).unwrap_or_default());
@@ -165,7 +168,7 @@ impl<'a> Decoder<'a> {
         Ok(whole - kind.fixed)
     }
 
-    /// The integers of a list, which fill the structure.
+    /// Decodes a list of integers, which must fill the variable part exactly.
     fn numbers<T: Field>(&mut self, more: usize) -> Result<Vec<T>> {
         let reason = Reason::CCF_CFIL_COUNT_ERROR;
         let count = self.length("Count", reason)?;
@@ -174,7 +177,7 @@ impl<'a> Decoder<'a> {
         (0..count).map(|_| self.next("Values")).collect()
     }
 
-    /// The bytes of a string, of which the length comes first; what fills the structure up is passed over.
+    /// Reads a length-prefixed string and skips its padding.
     fn string(
         &mut self,
         length: &'static str,
@@ -188,7 +191,7 @@ impl<'a> Decoder<'a> {
         Ok(&bytes[..length])
     }
 
-    /// Texts of one length.
+    /// Decodes a list of equal-length strings.
     fn texts(&mut self, more: usize) -> Result<ParameterValue> {
         let ccsid: Ccsid = self.next("CodedCharSetId")?;
         let charset = self.charset(ccsid)?;
@@ -198,8 +201,8 @@ impl<'a> Decoder<'a> {
         let length = self.length("StringLength", reason)?;
         let all = count.checked_mul(length).filter(|all| *all <= more);
         let all = all.ok_or_else(|| self.wrong(reason, range_of(length, 0, more / count.max(1))))?;
-        // Strings without bytes, as some clients send them, are as many as the structure has bytes: any number could be
-        // claimed.
+        // Some clients send zero-length strings. They consume no input, so limit their count to the
+        // structure's length in bytes.
         let most = Kind::STRING_LIST.fixed + more;
         if length == 0 && count > most {
             return Err(self.wrong_at(at_count, Reason::CCF_CFSL_COUNT_ERROR, range_of(count, 0, most)));
@@ -218,13 +221,13 @@ impl<'a> Decoder<'a> {
         Ok(operator)
     }
 
-    /// The character set that was just read.
+    /// Resolves the CodedCharSetId field that was just read.
     fn charset(&self, ccsid: Ccsid) -> Result<(Charset, Ccsid)> {
         charset_of(ccsid, self.reader.coding())
             .ok_or_else(|| self.wrong(Reason::CCF_CCSID_ERROR, DecodeErrorKind::Text { ccsid }))
     }
 
-    /// The text of a string that was just read.
+    /// Decodes the string that was just read, and trims trailing blanks and zeros.
     fn text(&self, bytes: &[u8], (charset, ccsid): (Charset, Ccsid)) -> Result<String> {
         let text = decode_in(bytes, charset, ccsid)
             .ok_or_else(|| self.wrong(Reason::CCF_CCSID_ERROR, DecodeErrorKind::Text { ccsid }))?;
@@ -238,7 +241,7 @@ impl<'a> Decoder<'a> {
         })
     }
 
-    /// A length or count, which must not be negative.
+    /// Reads a length or count, which must not be negative.
     fn length(&mut self, field: &'static str, reason: Reason) -> Result<usize> {
         let found: i32 = self.next(field)?;
         usize::try_from(found).map_err(|_| self.wrong(reason, range(found, 0, i64::from(i32::MAX))))
@@ -256,7 +259,7 @@ impl<'a> Decoder<'a> {
         bytes.map_err(|error| self.cut(error))
     }
 
-    /// The message ends within a structure.
+    /// Returns the error for a message that ends inside a structure.
     fn cut(&self, error: DecodeError) -> PcfError {
         PcfError { reason: Reason::CCF_MSG_LENGTH_ERROR, parameter: self.parameter, error }
     }
@@ -265,7 +268,7 @@ impl<'a> Decoder<'a> {
         if is_right { Ok(()) } else { Err(self.wrong(reason, kind)) }
     }
 
-    /// An error of the field that was read last.
+    /// Returns an error for the last field read.
     fn wrong(&self, reason: Reason, kind: DecodeErrorKind) -> PcfError {
         self.wrong_at(self.field, reason, kind)
     }
@@ -281,8 +284,8 @@ impl<'a> Decoder<'a> {
     }
 }
 
-/// How text of this character set is read and written in a message of this coding, if that is known here, and what its
-/// number is in the end.
+/// Returns the character set and effective CCSID of a string that declares `ccsid` in a message with
+/// `coding`, or `None` if it is unsupported.
 pub(super) fn charset_of(ccsid: Ccsid, coding: Coding) -> Option<(Charset, Ccsid)> {
     let ccsid = if ccsid == Ccsid::DEFAULT { coding.ccsid } else { ccsid };
     let encoding = match coding.order {

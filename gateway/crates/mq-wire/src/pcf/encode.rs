@@ -1,5 +1,5 @@
-//! Writing a message. Lengths and counts follow from what is written; a message that they could not say (2 GiB) is longer
-//! than any that a queue takes.
+//! PCF encoding. Lengths and counts are computed from the data. They would overflow only at 2 GiB, which
+//! exceeds any queue's maximum message length.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -9,7 +9,7 @@ use super::{Header, Parameter, ParameterValue};
 use crate::ccsid::{Charset, encode_in};
 use crate::{Ccsid, Coding, Field};
 
-/// Writes one message from front to back.
+/// Encodes one message sequentially.
 pub(super) struct Encoder {
     out: BytesMut,
     coding: Coding,
@@ -59,7 +59,7 @@ impl Encoder {
             ParameterValue::Text { text, ccsid } => self.text(text, *ccsid),
             ParameterValue::TextList { texts, ccsid } => self.texts(texts, *ccsid),
             ParameterValue::Bytes(bytes) => self.string(bytes),
-            // The members are structures of their own: StrucLength ends before them.
+            // The members are separate structures, so StrucLength does not include them.
             ParameterValue::Group(members) => {
                 self.length(members.len());
                 return self.parameters(members);
@@ -82,7 +82,7 @@ impl Encoder {
         }
     }
 
-    /// Fills the structure that begins at `start` up to a multiple of 4 and sets its StrucLength.
+    /// Pads the structure that begins at `start` to a multiple of 4 bytes, and sets its StrucLength.
     fn end(&mut self, start: usize) {
         let length = (self.out.len() - start).next_multiple_of(4);
         self.out.put_bytes(0, start + length - self.out.len());
@@ -106,14 +106,14 @@ impl Encoder {
         let set = self.set(ccsid);
         let texts: Vec<_> = texts.iter().map(|text| set.bytes(text)).collect();
         let blank = set.bytes(" ");
-        // At least a blank, so that the length says how many there are.
+        // Use at least one blank for each string, so that the structure's length reflects the count.
         let longest = texts.iter().map(|text| text.len().max(blank.len())).max().unwrap_or_default();
         self.put(&set.named);
         self.length(texts.len());
         self.length(longest);
         for text in texts {
             self.out.put_slice(&text);
-            // Both are multiples of a blank's length.
+            // Both lengths are multiples of the encoded length of a blank.
             for _ in 0..(longest - text.len()) / blank.len().max(1) {
                 self.out.put_slice(&blank);
             }
@@ -133,7 +133,8 @@ impl Encoder {
         value.write(&mut self.out, self.coding);
     }
 
-    /// The set to write text in.
+    /// Chooses the character set for a string: `ccsid` if supported, otherwise the message's, otherwise
+    /// UTF-8.
     fn set(&self, ccsid: Ccsid) -> Set {
         let known =
             |named| charset_of(named, self.coding).map(|(charset, ccsid)| Set { named, ccsid, charset });
@@ -142,9 +143,9 @@ impl Encoder {
     }
 }
 
-/// A character set that is known.
+/// A supported character set chosen for a string.
 struct Set {
-    /// Its number as it is written.
+    /// The value to write in CodedCharSetId, which may be [`Ccsid::DEFAULT`].
     named: Ccsid,
     ccsid: Ccsid,
     charset: Charset,
@@ -181,7 +182,7 @@ fn kind_of(value: &ParameterValue) -> &'static Kind {
     }
 }
 
-/// A length as it is written.
+/// Converts a length to `i32`, saturating.
 fn size(length: usize) -> i32 {
     i32::try_from(length).unwrap_or(i32::MAX)
 }

@@ -1,28 +1,30 @@
-//! MQCFH, the header (the IBM MQ reference, "MQCFH - PCF header").
+//! MQCFH, the PCF header (see "MQCFH - PCF header" in the IBM MQ reference).
 
 use super::{CommandId, PcfError, Type};
 use crate::{CompCode, DecodeError, DecodeErrorKind, Reason};
 
-/// The header, without StrucLength, which is 36, and ParameterCount, which the message's parameters say.
+/// The PCF header. It omits StrucLength, which is always 36, and ParameterCount, which is derived from the
+/// message's parameters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Header {
-    /// What kind of message it is. Numbers that are not known here are kept.
+    /// The message type. Unknown values are preserved.
     pub message_type: Type,
-    /// 1 to 3, which have the same fields. What is new in MQ, like groups, comes with 3.
+    /// The version, from 1 to 3. All versions have the same fields, but newer MQ features such as groups use
+    /// version 3.
     pub version: i32,
-    /// The command, or what is reported.
+    /// The command, or the kind of event or report.
     pub command: CommandId,
-    /// The place of this message in its answer, from 1. 1 in all but answers.
+    /// The position of this message in a response, starting at 1. Always 1 in other message types.
     pub msg_seq_number: i32,
-    /// Whether the answer goes on in a further message.
+    /// Whether this is the last message of a response.
     pub control: Control,
-    /// Of an answer or an event; 0 in a command.
+    /// The completion code of a response or event; 0 in a command.
     pub comp_code: CompCode,
-    /// Of an answer or an event; 0 in a command.
+    /// The reason code of a response or event; 0 in a command.
     pub reason: Reason,
 }
 
-/// Whether a message is the last of its answer (MQCFC).
+/// Whether a message is the last of its response (MQCFC).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Control {
     /// MQCFC_NOT_LAST (0).
@@ -32,7 +34,7 @@ pub enum Control {
 }
 
 impl Control {
-    /// The control with this number.
+    /// Converts a wire value, or returns `None` if it is invalid.
     pub const fn of(value: i32) -> Option<Self> {
         match value {
             0 => Some(Self::NotLast),
@@ -41,7 +43,7 @@ impl Control {
         }
     }
 
-    /// Its number.
+    /// Returns the wire value.
     pub const fn value(self) -> i32 {
         match self {
             Self::NotLast => 0,
@@ -51,14 +53,14 @@ impl Control {
 }
 
 impl Header {
-    /// The structure's name in the manuals.
+    /// The structure's name in the IBM MQ reference.
     pub const TITLE: &'static str = "MQCFH";
-    /// Its length in bytes.
+    /// The encoded length in bytes.
     pub const LENGTH: usize = 36;
     /// The newest version.
     pub const VERSION_MAX: i32 = 3;
 
-    /// That of a command.
+    /// Creates the header of a command.
     pub const fn command(command: CommandId) -> Self {
         Self {
             message_type: Type::COMMAND,
@@ -71,17 +73,19 @@ impl Header {
         }
     }
 
-    /// That of an answer in one message, or the last of several. For the others, set `msg_seq_number` and `control`.
+    /// Creates the header of a single-message response. For a response in several messages, set
+    /// `msg_seq_number` and `control` on each.
     pub const fn response(command: CommandId, comp_code: CompCode, reason: Reason) -> Self {
         Self { message_type: Type::RESPONSE, comp_code, reason, ..Self::command(command) }
     }
 
-    /// That of an event. CompCode is a warning, as in those of the queue manager, of performance and of channels.
+    /// Creates the header of an event. The completion code is a warning, as in queue manager, performance and
+    /// channel events.
     pub const fn event(command: CommandId, reason: Reason) -> Self {
         Self { message_type: Type::EVENT, comp_code: CompCode::WARNING, reason, ..Self::command(command) }
     }
 
-    /// See [`super::Message::decode_command`].
+    /// Checks that this is the header of a single-message command. See [`super::Message::decode_command`].
     pub(super) fn check_command(&self) -> Result<(), PcfError> {
         let refused = |reason, field, offset, kind| {
             let error = DecodeError { structure: Self::TITLE, field, offset, kind };

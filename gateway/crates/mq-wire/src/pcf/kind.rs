@@ -1,9 +1,9 @@
-//! The types of structures, and what all parameters of one type have in common.
+//! PCF structure types, and the layout of each parameter type.
 
 use crate::Reason;
 
 constants! {
-    /// The type of a structure: of a header (a message), or of a parameter.
+    /// The type of a PCF structure: a message type in a header, or a parameter type.
     pub struct Type, "MQCFT_" {
         COMMAND = 1, "message: a command";
         RESPONSE = 2, "message: an answer, or one of several";
@@ -34,23 +34,23 @@ constants! {
 }
 
 impl Type {
-    /// Whether it can be that of a message. Types that are not known can.
+    /// Returns `true` if this can be a message type. Unknown positive types are accepted.
     pub fn is_message(self) -> bool {
         self.0 > 0 && Kind::of(self).is_none()
     }
 }
 
-/// What is the same in all parameters of a type.
+/// The layout that all parameters of one type share.
 #[derive(Debug)]
 pub(super) struct Kind {
     pub(super) of: Type,
-    /// The structure's name in the manuals.
+    /// The structure's name in the IBM MQ reference.
     pub(super) title: &'static str,
-    /// Bytes that every one has.
+    /// The length of the fixed part.
     pub(super) fixed: usize,
-    /// Whether more bytes follow those.
+    /// Whether a variable part follows the fixed part.
     pub(super) has_more: bool,
-    /// The reason if StrucLength is wrong.
+    /// The reason code for an invalid StrucLength.
     pub(super) length_error: Reason,
 }
 
@@ -69,7 +69,7 @@ impl Kind {
     pub(super) const BYTES_FILTER: Self =
         Self::more(Type::BYTE_STRING_FILTER, "MQCFBF", 20, Reason::CCF_CFBF_LENGTH_ERROR);
     pub(super) const GROUP: Self = Self::fixed(Type::GROUP, "MQCFGR", 16, Reason::CCF_CFGR_LENGTH_ERROR);
-    // There are no reasons of their own for these two.
+    // The 64-bit types have no reason codes of their own, so they use the 32-bit ones.
     pub(super) const INTEGER64: Self =
         Self::fixed(Type::INTEGER64, "MQCFIN64", 24, Reason::CCF_CFIN_LENGTH_ERROR);
     pub(super) const INTEGER64_LIST: Self =
@@ -89,7 +89,7 @@ impl Kind {
         Self::INTEGER64_LIST,
     ];
 
-    /// That of a parameter's type.
+    /// Returns the layout of a parameter type, or `None` for any other type.
     pub(super) fn of(of: Type) -> Option<&'static Self> {
         Self::ALL.iter().find(|kind| kind.of == of)
     }

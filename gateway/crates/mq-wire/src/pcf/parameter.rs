@@ -5,72 +5,73 @@ use bytes::Bytes;
 use super::ParameterId;
 use crate::Ccsid;
 
-/// A parameter of a command, an answer or an event.
+/// A parameter of a command, response or event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Parameter {
-    /// What it is.
+    /// The parameter's identifier.
     pub id: ParameterId,
-    /// Its value, which says its structure too.
+    /// The value, whose variant determines the wire structure.
     pub value: ParameterValue,
 }
 
 /// The value of a parameter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ParameterValue {
-    /// MQCFIN.
+    /// A 32-bit integer (MQCFIN).
     Int(i32),
-    /// MQCFIL.
+    /// A list of 32-bit integers (MQCFIL).
     IntList(Vec<i32>),
-    /// MQCFIN64.
+    /// A 64-bit integer (MQCFIN64).
     Int64(i64),
-    /// MQCFIL64.
+    /// A list of 64-bit integers (MQCFIL64).
     Int64List(Vec<i64>),
-    /// MQCFST.
+    /// A string (MQCFST).
     Text {
-        /// The text, without blanks and zeros at its end when it was read.
+        /// The text. Decoding removes trailing blanks and zeros.
         text: String,
-        /// Its character set; [`Ccsid::DEFAULT`] is that of the message.
+        /// The character set; [`Ccsid::DEFAULT`] selects the message's.
         ccsid: Ccsid,
     },
-    /// MQCFSL.
+    /// A list of strings (MQCFSL).
     TextList {
-        /// The texts, each as in [`ParameterValue::Text`]. They are written with blanks to the length of the longest.
+        /// The strings, each as in [`ParameterValue::Text`]. Encoding pads them with blanks to the length of
+        /// the longest.
         texts: Vec<String>,
-        /// Their character set.
+        /// The character set of the strings.
         ccsid: Ccsid,
     },
-    /// MQCFBS.
+    /// A byte string (MQCFBS).
     Bytes(Bytes),
-    /// MQCFGR: the parameters of the group.
+    /// A group of parameters (MQCFGR).
     Group(Vec<Parameter>),
-    /// MQCFIF.
+    /// A filter on an integer parameter (MQCFIF).
     IntFilter {
         /// How the parameter is compared.
         operator: Operator,
-        /// With what.
+        /// The value to compare with.
         value: i32,
     },
-    /// MQCFSF.
+    /// A filter on a string parameter (MQCFSF).
     TextFilter {
         /// How the parameter is compared.
         operator: Operator,
-        /// With what, as in [`ParameterValue::Text`].
+        /// The text to compare with, as in [`ParameterValue::Text`].
         text: String,
         /// The character set of the text.
         ccsid: Ccsid,
     },
-    /// MQCFBF.
+    /// A filter on a byte string parameter (MQCFBF).
     BytesFilter {
         /// How the parameter is compared.
         operator: Operator,
-        /// With what.
+        /// The bytes to compare with.
         bytes: Bytes,
     },
 }
 
 constants! {
-    /// How a filter compares. LIKE and the GEN forms, which take patterns with an asterisk at the end, are for text only:
-    /// that is for the command server to check.
+    /// A filter's comparison operator. The LIKE and GEN forms take a pattern with a trailing asterisk and
+    /// apply only to text. The command server must check that.
     pub struct Operator, "MQCFOP_" {
         LESS = 1, "less than the value";
         EQUAL = 2, "the value";
@@ -88,33 +89,33 @@ constants! {
 }
 
 impl Parameter {
-    /// An integer.
+    /// Creates an integer parameter.
     pub fn int(id: impl Into<ParameterId>, value: i32) -> Self {
         Self { id: id.into(), value: ParameterValue::Int(value) }
     }
 
-    /// Integers.
+    /// Creates an integer list parameter.
     pub fn ints(id: impl Into<ParameterId>, values: impl Into<Vec<i32>>) -> Self {
         Self { id: id.into(), value: ParameterValue::IntList(values.into()) }
     }
 
-    /// Text in the character set of the message.
+    /// Creates a string parameter in the message's character set.
     pub fn text(id: impl Into<ParameterId>, text: impl Into<String>) -> Self {
         Self { id: id.into(), value: ParameterValue::Text { text: text.into(), ccsid: Ccsid::DEFAULT } }
     }
 
-    /// Texts in the character set of the message.
+    /// Creates a string list parameter in the message's character set.
     pub fn texts<T: Into<String>>(id: impl Into<ParameterId>, texts: impl IntoIterator<Item = T>) -> Self {
         let texts = texts.into_iter().map(Into::into).collect();
         Self { id: id.into(), value: ParameterValue::TextList { texts, ccsid: Ccsid::DEFAULT } }
     }
 
-    /// Bytes.
+    /// Creates a byte string parameter.
     pub fn bytes(id: impl Into<ParameterId>, bytes: impl Into<Bytes>) -> Self {
         Self { id: id.into(), value: ParameterValue::Bytes(bytes.into()) }
     }
 
-    /// A group.
+    /// Creates a group parameter.
     pub fn group(id: impl Into<ParameterId>, members: impl Into<Vec<Parameter>>) -> Self {
         Self { id: id.into(), value: ParameterValue::Group(members.into()) }
     }

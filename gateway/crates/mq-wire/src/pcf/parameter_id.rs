@@ -1,16 +1,18 @@
-//! Ids of parameters (the IBM MQ reference, "MQIACF_* (Command format Integer Parameter Types)" and
-//! the families after it).
+//! PCF parameter ids (see "MQIACF_* (Command format Integer Parameter Types)" and the following families in
+//! the IBM MQ reference).
 //!
-//! An attribute of an object has the number of its selector as its id. Those that events, accounting and statistics
-//! carry are here; all others stand in the attribute table of `mqsc`, and are plain numbers to this crate.
+//! An object attribute uses its selector as its id. Only the attributes that appear in events, accounting and
+//! statistics are named here. The rest are in the attribute table of `mqsc`, and are plain numbers to this
+//! crate.
 
 use crate::Selector;
 
 constants! {
-    /// What a parameter is: MQIA, MQCA, MQIACF, MQCACF, MQIACH, MQCACH, MQIAMO, MQIAMO64, MQCAMO, MQBACF, MQGACF. The
-    /// sentence says the attribute's word in MQSC where it has one.
+    /// A PCF parameter id from the families MQIA, MQCA, MQIACF, MQCACF, MQIACH, MQCACH, MQIAMO, MQIAMO64,
+    /// MQCAMO, MQBACF and MQGACF. The description is the attribute's MQSC keyword, if it has one.
     pub struct ParameterId, "MQ" {
-        // Attributes that events, accounting and statistics carry (MQIA, MQCA); the others are in the table of `mqsc`.
+        // Attributes that events, accounting and statistics carry (MQIA, MQCA); the others are in the table
+        // of `mqsc`.
         IA_APPL_TYPE = 1, "application type";
         IA_CURRENT_Q_DEPTH = 3, "messages on the queue";
         IA_Q_TYPE = 20, "type of the queue";
@@ -41,7 +43,7 @@ constants! {
         CA_ADMIN_TOPIC_NAME = 2105, "administrative topic object";
         CA_COMM_INFO_NAME = 2110, "communication information object";
         CA_SERVICE_NAME = 2077, "service";
-        // Integers of commands, answers and events (MQIACF).
+        // Integer parameters of commands, responses and events (MQIACF).
         IACF_Q_MGR_ATTRS = 1001, "which attributes of the queue manager";
         IACF_Q_ATTRS = 1002, "which attributes of queues";
         IACF_PROCESS_ATTRS = 1003, "which attributes of processes";
@@ -300,7 +302,7 @@ constants! {
         IACF_CHECKPOINT_COUNT = 1468, "checkpoints";
         IACF_CHECKPOINT_OPERATIONS = 1469, "operations since the last checkpoint";
         IACF_CHECKPOINT_SIZE = 1470, "bytes of log since the last checkpoint";
-        // Integers about channels (MQIACH).
+        // Integer parameters of channels (MQIACH).
         IACH_XMIT_PROTOCOL_TYPE = 1501, "TRPTYPE";
         IACH_BATCH_SIZE = 1502, "BATCHSZ";
         IACH_DISC_INTERVAL = 1503, "DISCINT, seconds";
@@ -410,7 +412,7 @@ constants! {
         IACH_AMQP_KEEP_ALIVE = 1644, "AMQP: keepalive";
         IACH_SECURITY_PROTOCOL = 1645, "version of TLS";
         IACH_SPL_PROTECTION = 1646, "SPLPROT";
-        // Numbers of monitoring, accounting and statistics (MQIAMO; MQIAMO64 are 64 bits wide).
+        // Integer parameters of monitoring, accounting and statistics (MQIAMO, and 64-bit MQIAMO64).
         IAMO_AVG_BATCH_SIZE = 702, "messages in a batch, on average";
         IAMO64_AVG_Q_TIME = 703, "microseconds on the queue, on average";
         IAMO_BACKOUTS = 704, "units of work backed out";
@@ -504,7 +506,7 @@ constants! {
         IAMO_MONITOR_FLAGS = 843, "resource monitoring: flags";
         IAMO64_QMGR_OP_DURATION = 844, "microseconds that the queue manager took";
         IAMO64_MONITOR_INTERVAL = 845, "resource monitoring: microseconds since the last publication";
-        // Characters of monitoring, accounting and statistics (MQCAMO).
+        // String parameters of monitoring, accounting and statistics (MQCAMO).
         CAMO_CLOSE_DATE = 2701, "date of the last close";
         CAMO_CLOSE_TIME = 2702, "time of the last close";
         CAMO_CONN_DATE = 2703, "date of the connect";
@@ -520,7 +522,7 @@ constants! {
         CAMO_MONITOR_CLASS = 2713, "resource monitoring: name of the class";
         CAMO_MONITOR_TYPE = 2714, "resource monitoring: name of the type";
         CAMO_MONITOR_DESC = 2715, "resource monitoring: description";
-        // Characters of commands, answers and events (MQCACF).
+        // String parameters of commands, responses and events (MQCACF).
         CACF_FROM_Q_NAME = 3001, "queue to copy from";
         CACF_TO_Q_NAME = 3002, "queue to copy to";
         CACF_FROM_PROCESS_NAME = 3003, "process to copy from";
@@ -670,7 +672,7 @@ constants! {
         CACF_LOG_START_DATE = 3214, "date at which the log begins";
         CACF_LOG_START_LSN = 3215, "sequence number at which the log begins";
         CACF_LOG_START_TIME = 3216, "time at which the log begins";
-        // Characters about channels (MQCACH).
+        // String parameters of channels (MQCACH).
         CACH_CHANNEL_NAME = 3501, "name of the channel";
         CACH_DESC = 3502, "DESCR";
         CACH_MODE_NAME = 3503, "MODENAME";
@@ -731,7 +733,7 @@ constants! {
         CACH_TOPIC_ROOT = 3571, "AMQP: root of topics";
         CACH_TEMPORARY_MODEL_Q = 3572, "AMQP: model for temporary queues";
         CACH_TEMPORARY_Q_PREFIX = 3573, "AMQP: prefix of temporary queues";
-        // Bytes (MQBACF).
+        // Byte string parameters (MQBACF).
         BACF_EVENT_ACCOUNTING_TOKEN = 7001, "event: accounting token of the command";
         BACF_EVENT_SECURITY_ID = 7002, "event: security identifier of the command";
         BACF_RESPONSE_SET = 7003, "z/OS: set of answers";
@@ -768,7 +770,7 @@ constants! {
         BACF_REQUEST_ID = 7036, "identifier of a request";
         BACF_PROPERTIES_DATA = 7037, "message properties";
         BACF_CONN_TAG = 7038, "connection tag";
-        // Groups (MQGACF).
+        // Group parameters (MQGACF).
         GACF_COMMAND_CONTEXT = 8001, "command event: who gave the command, and where";
         GACF_COMMAND_DATA = 8002, "command event: the command";
         GACF_TRACE_ROUTE = 8003, "trace-route";

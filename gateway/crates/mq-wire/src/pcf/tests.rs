@@ -1,4 +1,4 @@
-//! Known bytes, round trips, and every way in which bytes can be wrong.
+//! Tests of the PCF codec: known encodings, round trips and malformed input.
 
 use proptest::prelude::*;
 
@@ -9,14 +9,14 @@ const BIG: Coding = Coding { order: ByteOrder::Big, ccsid: Ccsid::LATIN_1 };
 const LITTLE: Coding = Coding { order: ByteOrder::Little, ccsid: Ccsid::LATIN_1 };
 const EBCDIC: Coding = Coding { order: ByteOrder::Big, ccsid: Ccsid(500) };
 
-/// A part of a structure: an integer, or text as it is.
+/// One piece of an encoded structure: an integer or raw text.
 enum Token {
     Word(u32),
     Text(&'static [u8]),
 }
 use Token::{Text, Word};
 
-/// The tokens as bytes: integers in this order, text as it is.
+/// Encodes the tokens, with integers in `order` and text unchanged.
 fn bytes(order: ByteOrder, tokens: &[Token]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for token in tokens {
@@ -29,7 +29,7 @@ fn bytes(order: ByteOrder, tokens: &[Token]) -> Vec<u8> {
     bytes
 }
 
-/// Both orders: these bytes are this message.
+/// Asserts that `message` encodes to `tokens` and decodes from them, in both byte orders.
 fn check(tokens: &[Token], message: &Message) {
     for coding in [BIG, LITTLE] {
         let bytes = bytes(coding.order, tokens);
@@ -60,7 +60,7 @@ fn a_command_byte_by_byte() {
         assert_eq!(&inquire_q_names().encode(coding)[..], expected, "{coding:?}");
         assert_eq!(Message::decode_command(coding, expected), Ok(inquire_q_names()), "{coding:?}");
     }
-    // The same name in EBCDIC: the message's character set counts.
+    // In an EBCDIC message, the string uses the message's character set.
     let ebcdic = [&big[..56], b"\xD6\xD9\xC4\xC5\xD9\xE2\x4B\x5C", &big[64..]].concat();
     assert_eq!(&inquire_q_names().encode(EBCDIC)[..], ebcdic);
     assert_eq!(Message::decode(EBCDIC, &ebcdic), Ok(inquire_q_names()));
@@ -89,7 +89,8 @@ fn an_answer_byte_by_byte() {
 #[test]
 fn every_structure_byte_by_byte() {
     let header = [21, 36, 3, 165, 1, 1, 0, 0, 7].map(Word);
-    // MQCFBS with 6 bytes; MQCFIF, MQCFSF and MQCFBF; MQCFGR of MQCFIN64 and MQCFIL64; an empty one; MQCFIN.
+    // MQCFBS with 6 bytes; MQCFIF, MQCFSF and MQCFBF; an MQCFGR of MQCFIN64 and MQCFIL64; an empty MQCFGR;
+    // MQCFIN.
     let token = [9, 24, 7013, 6].map(Word);
     let int_filter = [13, 20, 3, 4, 10].map(Word);
     let text_filter = [14, 28, 2016, 18, 0, 2].map(Word);
@@ -148,7 +149,7 @@ fn every_structure_byte_by_byte() {
     }
 }
 
-/// A message of one structure, after a header that counts it.
+/// Builds a message whose only parameter is `structure`.
 fn one(structure: &[Token]) -> Vec<u8> {
     let mut all = bytes(ByteOrder::Big, &[1, 36, 1, 13, 1, 1, 0, 0, 1].map(Word));
     all.extend(bytes(ByteOrder::Big, structure));
@@ -193,7 +194,7 @@ fn a_wrong_header_says_where() {
     check_error(&changed(32, 1), Reason::CCF_MSG_LENGTH_ERROR, ("MQCFH", "ParameterCount", 64), None);
     check_error(&good[..30], Reason::CCF_MSG_LENGTH_ERROR, ("MQCFH", "Reason", 28), None);
     check_error(&[], Reason::CCF_MSG_LENGTH_ERROR, ("MQCFH", "Type", 0), None);
-    // Any other type, command, and reason is kept.
+    // Unknown types, commands, completion codes and reasons are preserved.
     for at in [0, 12, 24, 28] {
         let bytes = changed(at, 999);
         assert_eq!(&Message::decode(BIG, &bytes).unwrap().encode(BIG)[..], bytes);
@@ -223,7 +224,7 @@ fn a_wrong_structure_says_where() {
     };
     check(&words([11, 16, 1, 1]), Reason::CCF_STRUCTURE_TYPE_ERROR, "parameter", "Type", 0, None);
     check(&words([1, 16, 1, 1]), Reason::CCF_STRUCTURE_TYPE_ERROR, "parameter", "Type", 0, None);
-    // StrucLength: less or more than it can be, no multiple of 4, more than is there.
+    // StrucLength is too small, too large, not a multiple of 4, or beyond the end of the input.
     for (of, title, fixed, reason) in [
         (3, "MQCFIN", 16, Reason::CCF_CFIN_LENGTH_ERROR),
         (13, "MQCFIF", 20, Reason::CCF_CFIF_LENGTH_ERROR),
@@ -251,7 +252,7 @@ fn a_wrong_structure_says_where() {
         check(&words([of, fixed + 16, 1, 0, 0, 0, 0]), cut, title, "StrucLength", 4, None);
         check(&words([of, far, 1, 0, 0, 0, 0]), cut, title, "StrucLength", 4, None);
     }
-    // Lengths and counts inside.
+    // Invalid lengths and counts within a structure.
     let too_long = Reason::CCF_CFST_STRING_LENGTH_ERR;
     for length in [5, u32::MAX, 0x7FFF_FFFF] {
         check(&words([4, 24, 1, 0, length, 0]), too_long, "MQCFST", "StringLength", 16, Some(1));
@@ -296,7 +297,7 @@ fn members_of_a_group_are_counted() {
     for count in [2, u32::MAX, 0x7FFF_FFFF] {
         check_error(&one(&group(count)), reason, ("MQCFGR", "ParameterCount", 48), Some(8001));
     }
-    // The MQCFIN belongs to nothing.
+    // With a count of 0, the MQCFIN is trailing data.
     check_error(&one(&group(0)), Reason::CCF_MSG_LENGTH_ERROR, ("MQCFH", "ParameterCount", 52), None);
     let message = Message::decode(BIG, &one(&group(1))).unwrap();
     let member = Parameter::int(ParameterId(2), 9);
@@ -352,14 +353,14 @@ fn blanks_and_zeros_at_the_end_of_text_are_left_out() {
     assert_eq!(read(b" Q \0Q   "), " Q \0Q");
     assert_eq!(read(b"    "), "");
     assert_eq!(read(b""), "");
-    // What fills the structure up is no part of the text.
+    // Padding is not part of the text.
     let mut tokens = words([4, 28, 3035, 0, 1]);
     tokens.push(Text(b"Qxxxxxxx"));
     assert_eq!(text(&tokens), Parameter::text(ParameterId::CACF_STRING_DATA, "Q").value);
-    // Texts without bytes.
+    // A list of zero-length strings.
     let tokens = words([6, 24, 3011, 0, 2, 0]);
     assert_eq!(text(&tokens), Parameter::texts(ParameterId::CACF_Q_NAMES, ["", ""]).value);
-    // Text is written as it is, so that names can have their whole length.
+    // Text is encoded untrimmed, so that names can be padded to their full length.
     let padded = Parameter::text(ParameterId::CA_Q_NAME, format!("{:48}", "Q1"));
     let message = Message { parameters: vec![padded], ..inquire_q_names() };
     assert_eq!(message.encode(BIG).len(), 36 + 20 + 48);
@@ -424,7 +425,7 @@ fn numbers_are_unique() {
     }));
 }
 
-/// A message that has everything, in a few hundred bytes.
+/// Returns the sample message that contains every parameter type, which is a few hundred bytes long.
 fn everything(coding: Coding) -> Bytes {
     crate::samples::commands().into_iter().next_back().unwrap().encode(coding)
 }
@@ -451,7 +452,7 @@ fn every_cut_and_every_changed_byte_is_refused_or_harmless() {
 
 #[test]
 fn every_length_counts() {
-    // StrucLength of each structure, and what else is a length or count, a little and a lot wrong.
+    // Overwrite every word, and so every length and count, with both slightly and wildly invalid values.
     for coding in [BIG, LITTLE] {
         let good = everything(coding);
         for at in (0..good.len()).step_by(4) {
@@ -467,7 +468,7 @@ fn every_length_counts() {
     }
 }
 
-/// Text that a set has, without blanks at its end.
+/// Generates text that `ccsid` can encode, without trailing blanks.
 fn text(ccsid: Ccsid) -> BoxedStrategy<String> {
     let characters = if ccsid == Ccsid::UTF_8 {
         "[A-Za-z0-9 .%/_äß€😀]{0,12}"
@@ -563,7 +564,7 @@ proptest! {
 
 #[test]
 fn time_and_memory_follow_the_bytes() {
-    // Groups that each claim all that follows; one that is right, with many members; lists without bytes.
+    // First, groups that claim a huge number of members. Then a valid group with many members.
     let mut claims = bytes(ByteOrder::Big, &[1, 36, 3, 2, 1, 1, 0, 0, 0x7FFF_FFFF].map(Word));
     for at in 0..60_000_u32 {
         let count = if at % 2 == 0 { 0 } else { 0x7FFF_FFFF };

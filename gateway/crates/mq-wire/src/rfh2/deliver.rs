@@ -1,5 +1,5 @@
-//! What a getter sees of a message's properties
-//! (the IBM MQ reference, MQGMO "Options", PropertyControl).
+//! Decides which message properties MQGET returns (see MQGMO "Options" and PropertyControl in the IBM MQ
+//! reference).
 
 use bytes::Bytes;
 
@@ -7,24 +7,25 @@ use super::properties::has_compatible;
 use super::without_properties;
 use crate::{Described, GetOptions, Reason};
 
-/// What becomes of message properties: the queue's PROPCTL (MQPROP_*).
+/// How MQGET returns message properties. This is the queue's PROPCTL attribute (MQPROP_*).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum PropertyControl {
-    /// COMPAT: all in an MQRFH2 if one is in `mcd`, `jms`, `usr` or `mqext`, else none.
+    /// COMPAT: return all properties in an MQRFH2 if any is in `mcd`, `jms`, `usr` or `mqext`, and otherwise
+    /// none.
     #[default]
     Compatibility,
-    /// NONE: none.
+    /// NONE: remove all properties.
     None,
-    /// ALL: all, in an MQRFH2.
+    /// ALL: return all properties in an MQRFH2.
     All,
-    /// FORCE: all in an MQRFH2, even if the getter has a message handle.
+    /// FORCE: return all properties in an MQRFH2, even if the application passes a message handle.
     ForceMqrfh2,
-    /// V6COMPAT: an MQRFH2 as it was put.
+    /// V6COMPAT: return an MQRFH2 exactly as it was put.
     V6Compatibility,
 }
 
 impl PropertyControl {
-    /// The control with this number in MQIA_PROPERTY_CONTROL.
+    /// Converts an MQIA_PROPERTY_CONTROL value, or returns `None` if it is unknown.
     pub const fn of(value: i32) -> Option<Self> {
         Some(match value {
             0 => Self::Compatibility,
@@ -36,14 +37,15 @@ impl PropertyControl {
         })
     }
 
-    /// Its number in MQIA_PROPERTY_CONTROL.
+    /// Returns the MQIA_PROPERTY_CONTROL value.
     pub const fn value(self) -> i32 {
         self as i32
     }
 
-    /// What counts for a get with these options.
+    /// Returns the setting that applies to an MQGET with these options.
     ///
-    /// Refused: more than one of the options (2046), and MQGMO_PROPERTIES_IN_HANDLE without a handle (2460).
+    /// Fails with reason 2046 if more than one property option is set, and with 2460 if
+    /// MQGMO_PROPERTIES_IN_HANDLE is set without a handle.
     pub fn for_get(self, options: GetOptions, has_handle: bool) -> Result<Self, Reason> {
         const OPTIONS: GetOptions = GetOptions::PROPERTIES_FORCE_MQRFH2
             .union(GetOptions::NO_PROPERTIES)
@@ -66,12 +68,12 @@ impl PropertyControl {
     }
 }
 
-/// The message as a getter sees it, with these options, on a queue with this PROPCTL.
+/// Returns the message as an MQGET with `options` receives it from a queue whose PROPCTL is `control`.
 ///
-/// An MQRFH2 that cannot be read is data, and stays. With a message handle the properties stay in the data too: the
-/// client's library takes them out of there, as no call of a channel could bring them otherwise. PROPCTL does not count
-/// then, MQGMO_NO_PROPERTIES does.
-/// Refused as [`PropertyControl::for_get`] says.
+/// An MQRFH2 that cannot be decoded is treated as data and kept. If the application passes a message handle,
+/// the properties also stay in the data, because a channel has no other way to carry them, and the client
+/// library extracts them. PROPCTL is then ignored, but MQGMO_NO_PROPERTIES still applies. Fails in the same
+/// cases as [`PropertyControl::for_get`].
 pub fn deliver(
     control: PropertyControl,
     options: GetOptions,
@@ -96,7 +98,7 @@ mod tests {
     const TEXT: Described =
         Described { format: FormatName::STRING, encoding: Encoding::LITTLE, ccsid: Ccsid::LATIN_1 };
 
-    /// A message with a property of this name.
+    /// Builds a message with one property called `name`.
     fn message(name: &str) -> (Described, Bytes) {
         let mut properties = Properties::default();
         properties.set(name, PropertyValue::Int32(5)).unwrap();
@@ -108,7 +110,7 @@ mod tests {
         use GetOptions as G;
         use PropertyControl::{All, Compatibility, ForceMqrfh2, None, V6Compatibility};
         let plain = (TEXT, Bytes::from_static(b"body"));
-        // Whether a property in usr, and one in a folder of its own, is there.
+        // The last two columns show whether a property in `usr`, and one in a custom folder, is delivered.
         for (control, options, has_handle, usr, own) in [
             (Compatibility, G::empty(), false, true, false),
             (None, G::empty(), false, false, false),

@@ -1,7 +1,7 @@
 //! MQRFH2 folders. A folder is one XML element, and its leaf elements are properties.
 //!
-//! Folders use only elements, attributes, and character and entity references. Declarations, processing instructions, comments
-//! and CDATA are rejected.
+//! Folders use only elements, attributes, and character and entity references. Declarations, processing
+//! instructions, comments and CDATA are rejected.
 
 use quick_xml::Reader;
 use quick_xml::escape::{EscapeError, ParseCharRefError, resolve_xml_entity};
@@ -9,46 +9,48 @@ use quick_xml::events::{BytesRef, BytesStart, Event};
 
 use super::PropertyValue;
 
-/// Folders whose elements are properties, whatever they say (the IBM MQ reference, "Property names"). Those of
-/// publish/subscribe commands (`psc`, `pscr`) are none.
+/// The folders that always contain properties, regardless of their attributes (see "Property names" in the
+/// IBM MQ reference). The publish/subscribe command folders `psc` and `pscr` are not among them.
 const KNOWN: &[&str] =
     &["mcd", "jms", "usr", "mqext", "mq", "mq_usr", "mqema", "mqps", "mqtt", "sib", "sib_usr", "sib_context"];
 
-/// Elements in each other. Names of properties have far fewer parts.
+/// The maximum nesting depth of elements. Property names have far fewer parts in practice.
 const DEPTH_MAX: usize = 64;
 
 /// MQ_MAX_PROPERTY_NAME_LENGTH.
 const NAME_BYTES_MAX: usize = 4095;
 
-/// Bytes of all names of a folder together for a byte of its text. The names of groups stand in the text once, and in
-/// those of all their members: without a bound a small message could take much memory.
+/// The maximum total length of a folder's property names, as a multiple of the length of its text. A group's
+/// name appears once in the text but is repeated in every member's name, so without a limit a small message
+/// could use a lot of memory.
 const NAMES_PER_TEXT_MAX: usize = 8;
 
-/// A folder that has been read.
+/// A parsed MQRFH2 folder.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Folder {
-    /// Its name.
+    /// The name of the root element.
     pub name: String,
-    /// Whether its elements are properties: known for it, or with the attribute `content='properties'`.
+    /// Whether the folder contains properties, because it has a well-known name or the attribute
+    /// `content='properties'`.
     pub is_properties: bool,
-    /// Its elements with a value, in order. Their folder is this one.
+    /// The leaf elements, in order. The `folder` field of each is this folder's name.
     pub properties: Vec<Property>,
 }
 
-/// A property.
+/// A message property.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Property {
-    /// The folder that it is in.
+    /// The name of the folder that contains the property.
     pub folder: String,
-    /// Its name there: the names of the elements around it and its own, with dots between.
+    /// The name within the folder: the names of the enclosing elements and the leaf element, joined with
+    /// dots.
     pub name: String,
-    /// Its value.
     pub value: PropertyValue,
 }
 
 impl Property {
-    /// Its name as an application knows it: with the folder before it. `usr` is left out, unless the name has a dot: what
-    /// stands before that would be taken for the folder.
+    /// Returns the name that applications use, with the folder as a prefix. The `usr` prefix is omitted
+    /// unless the name contains a dot, because the first part would then be mistaken for the folder.
     pub fn full_name(&self) -> String {
         if self.folder == "usr" && !self.name.contains('.') {
             self.name.clone()
@@ -64,12 +66,12 @@ impl Property {
 pub struct FolderError {
     /// The byte offset of the tag, reference or text that is invalid.
     pub offset: usize,
-    /// What is wrong.
+    /// A description of the error.
     pub problem: &'static str,
 }
 
 impl Folder {
-    /// Reads the text of a folder. Blanks and zeros around it are padding.
+    /// Parses the text of a folder. Leading and trailing blanks and zeros are ignored as padding.
     pub fn parse(text: &str) -> Result<Self, FolderError> {
         let mut properties = Vec::new();
         let head = walk(text, &mut |open, value| {
@@ -80,7 +82,7 @@ impl Folder {
         Ok(Self { name: head.name.to_owned(), is_properties: head.is_properties, properties })
     }
 
-    /// The text of a folder with these properties, which are those of it among these.
+    /// Serializes the folder `name`, using only the `properties` that belong to it.
     pub(super) fn write(name: &str, properties: &[Property]) -> String {
         let mut text = format!("<{name}");
         let of_it = || properties.iter().filter(|property| property.folder == name);
@@ -104,23 +106,24 @@ impl Folder {
     }
 }
 
-/// What can be said of a folder without keeping what is in it.
+/// A summary of a folder, without its properties.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Head<'a> {
     pub(super) name: &'a str,
     pub(super) is_properties: bool,
-    /// Whether it has a property.
+    /// Whether the folder has at least one property.
     pub(super) has_any: bool,
 }
 
 impl<'a> Head<'a> {
-    /// Reads the text of a folder, all of it.
+    /// Validates the whole folder and returns its summary.
     pub(super) fn parse(text: &'a str) -> Result<Self, FolderError> {
         walk(text, &mut |_, _| ())
     }
 }
 
-/// Reads the text of a folder and calls `each` with the elements around each value, that of the folder first.
+/// Parses a folder and calls `each` with every value and its path of elements, starting with the folder's
+/// root.
 fn walk<'a>(
     text: &'a str,
     each: &mut dyn FnMut(&[Element<'a>], PropertyValue),
@@ -177,7 +180,7 @@ fn walk<'a>(
     }
 }
 
-/// The value of the innermost of these elements, if it has one: the folder itself and groups have none.
+/// Returns the value of the innermost open element, or `None` for the root or a group.
 fn value_of(open: &[Element<'_>], names_left: &mut usize) -> Result<Option<PropertyValue>, &'static str> {
     let Some((element, around)) = open.split_last() else { return Ok(None) };
     if element.has_elements && !element.text.trim().is_empty() {
@@ -224,7 +227,8 @@ struct Element<'a> {
 }
 
 impl<'a> Element<'a> {
-    /// Reads a start tag. `source` starts at the tag, so that the name can be borrowed from the folder's text.
+    /// Parses a start tag. `source` starts at the tag, so that the name can be borrowed from the folder's
+    /// text.
     fn new(tag: &BytesStart<'_>, source: &'a str) -> Option<Self> {
         let name = source.get(1..=tag.name().0.len()).filter(|name| is_name(name))?;
         let mut element = Self { name, ..Self::default() };
@@ -241,7 +245,8 @@ impl<'a> Element<'a> {
     }
 }
 
-/// Checks a name, which quick-xml does not. A dot is invalid because it separates the parts of a property name.
+/// Validates an XML name, because quick-xml does not. A dot is invalid because it separates the parts of a
+/// property name.
 fn is_name(name: &str) -> bool {
     name.starts_with(|c: char| !c.is_ascii_digit() && c != '-')
         && !name.contains(|c: char| c.is_whitespace() || c.is_control() || "<>/='\"&!?.;,()[]{}".contains(c))

@@ -1,4 +1,4 @@
-//! The properties of a message: what they are, how long they are, and the message without them.
+//! Reading, measuring, removing and adding the properties of a message.
 
 use bytes::{Bytes, BytesMut};
 
@@ -6,15 +6,15 @@ use super::folder::Head;
 use super::{Folder, Mqrfh2, Property, PropertyValue};
 use crate::{Ccsid, Coding, Described, Encoding, FormatName, Reader, Reason, Writer};
 
-/// Properties in the order in which they stand in the message.
+/// A message's properties, in the order in which they appear in it.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Properties {
     list: Vec<Property>,
 }
 
 impl Properties {
-    /// The value of a property by its full name; `usr.` before it may be there or not. `a.b` is `b` of the folder `a` if
-    /// there is one, and `a.b` of `usr` otherwise.
+    /// Returns the value of a property by its full name. The `usr.` prefix is optional. `a.b` means `b` in
+    /// the folder `a` if that exists, and otherwise `a.b` in `usr`.
     pub fn get(&self, name: &str) -> Option<&PropertyValue> {
         let find = |(folder, name): (&str, &str)| {
             self.list.iter().find(|property| property.folder == folder && property.name == name)
@@ -22,7 +22,7 @@ impl Properties {
         find(split(name)).or_else(|| find(("usr", name))).map(|property| &property.value)
     }
 
-    /// Adds a property, or gives the one of this full name another value.
+    /// Adds a property, or replaces the value of the property with the same full name.
     pub fn set(&mut self, name: &str, value: PropertyValue) -> Result<(), PropertyNameError> {
         check_property_name(name)?;
         let (folder, name) = split(name);
@@ -33,22 +33,22 @@ impl Properties {
         Ok(())
     }
 
-    /// Each of them.
+    /// Iterates over the properties in order.
     pub fn iter(&self) -> impl Iterator<Item = &Property> {
         self.list.iter()
     }
 
-    /// How many there are.
+    /// Returns the number of properties.
     pub fn len(&self) -> usize {
         self.list.len()
     }
 
-    /// Whether there are none.
+    /// Returns `true` if there are no properties.
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
 
-    /// The text of a folder for each folder that has one, in the order of their first properties.
+    /// Serializes the properties into one text for each folder, ordered by each folder's first property.
     fn folders(&self) -> Vec<String> {
         let mut names: Vec<&str> = Vec::new();
         for property in &self.list {
@@ -60,40 +60,42 @@ impl Properties {
     }
 }
 
-/// Folder and name within it. A name without a dot is in `usr`.
+/// Splits a full name into the folder and the name within it. A name without a dot is in `usr`.
 fn split(name: &str) -> (&str, &str) {
     name.split_once('.').unwrap_or(("usr", name))
 }
 
-/// A name that a property cannot have.
+/// The error for an invalid property name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PropertyNameError {
-    /// Nothing, or nothing between two dots or at an end.
+    /// The name, or one of its dot-separated parts, is empty.
     #[error("a part of the name is empty")]
     Empty,
-    /// More than MQ_MAX_PROPERTY_NAME_LENGTH (4095).
+    /// The name is longer than MQ_MAX_PROPERTY_NAME_LENGTH (4095).
     #[error("the name is longer than {max}")]
     TooLong {
-        /// The most.
+        /// The maximum length in bytes.
         max: usize,
     },
-    /// A character that names do not have.
+    /// The name contains a character that is not allowed.
     #[error("the name has the character {found:?}")]
     Character {
-        /// The first of them.
+        /// The first invalid character.
         found: char,
     },
-    /// A word of selectors.
+    /// The name is a keyword in message selectors.
     #[error("the name is a selector keyword")]
     Keyword,
-    /// Names of JMS and of the queue manager.
+    /// The name is reserved for JMS or the queue manager.
     #[error("the name is reserved")]
     Reserved,
 }
 
-/// Whether an application may give a property this name: parts of letters, digits, `_` and `$` that do not start with a
-/// digit, with dots between; no word of selectors, and none that is reserved (`JMS...`, `usr.JMS...`, and `mq...` in any
-/// case). (The IBM MQ reference, "Property names" and "Property name restrictions".)
+/// Checks that an application may use `name` for a property.
+///
+/// A name consists of dot-separated parts. Each part contains letters, digits, `_` and `$`, and does not
+/// start with a digit. Selector keywords and reserved names (`JMS...`, `usr.JMS...`, and `mq...` in any
+/// letter case) are rejected. See "Property names" and "Property name restrictions" in the IBM MQ reference.
 pub fn check_property_name(name: &str) -> Result<(), PropertyNameError> {
     const MAX: usize = 4095;
     const KEYWORDS: [&str; 11] =
@@ -120,12 +122,13 @@ pub fn check_property_name(name: &str) -> Result<(), PropertyNameError> {
     Ok(())
 }
 
-/// How many bytes at the front of the data are MQRFH2 with nothing but properties in them.
+/// Returns the total length of the leading MQRFH2 headers that contain only properties.
 pub fn properties_length(of: Described, data: &[u8]) -> usize {
     behind_properties(of, data).1
 }
 
-/// What follows the MQRFH2 with nothing but properties at the front of the data, and where.
+/// Returns the description and offset of the data after the leading MQRFH2 headers that contain only
+/// properties.
 pub fn behind_properties(of: Described, data: &[u8]) -> (Described, usize) {
     let Chain { links, next, .. } = chain(of, data);
     let whole = links.iter().take_while(|link| link.is_properties());
@@ -133,7 +136,7 @@ pub fn behind_properties(of: Described, data: &[u8]) -> (Described, usize) {
     (links.get(count).map_or(next, |link| link.described), length)
 }
 
-/// The properties in the MQRFH2 at the front of the data.
+/// Returns the properties in the leading MQRFH2 headers.
 pub fn properties_of(of: Described, data: &[u8]) -> Properties {
     let links = chain(of, data).links;
     let texts = links.iter().flat_map(|link| link.header.folders.iter().zip(&link.folders));
@@ -141,15 +144,15 @@ pub fn properties_of(of: Described, data: &[u8]) -> Properties {
     Properties { list: texts.flat_map(|text| Folder::parse(text).ok()).flat_map(|f| f.properties).collect() }
 }
 
-/// Whether one of the properties is in a folder that an application of older versions may expect in an MQRFH2: `mcd`,
-/// `jms`, `usr` or `mqext`.
+/// Returns `true` if any property is in a folder that older applications expect in an MQRFH2: `mcd`, `jms`,
+/// `usr` or `mqext`.
 pub(super) fn has_compatible(of: Described, data: &[u8]) -> bool {
     let mut folders = chain(of, data).links.into_iter().flat_map(|link| link.folders);
     folders.any(|folder| folder.is_some_and(|folder| folder.is_compatible))
 }
 
-/// The message without its properties: an MQRFH2 that holds nothing else is gone, others keep the folders that are none.
-/// Without properties it is the same bytes.
+/// Returns the message without its properties. An MQRFH2 that contains only properties is removed, and the
+/// others keep their remaining folders. A message without properties is not copied.
 pub fn without_properties(of: Described, data: &Bytes) -> (Described, Bytes) {
     let Chain { links, next, length } = chain(of, data);
     if links.iter().all(|link| link.folders.iter().all(Option::is_none)) {
@@ -159,7 +162,7 @@ pub fn without_properties(of: Described, data: &Bytes) -> (Described, Bytes) {
     let Some(first) = kept.first().map(|link| link.described) else {
         return (next, data.slice(length..));
     };
-    // Each describes the one that follows it now.
+    // Update each remaining header to describe its new successor.
     let mut following: Vec<_> = kept.iter().skip(1).map(|link| link.described).collect();
     following.push(next);
     let mut out = BytesMut::with_capacity(data.len());
@@ -174,8 +177,8 @@ pub fn without_properties(of: Described, data: &Bytes) -> (Described, Bytes) {
     (first, out.freeze())
 }
 
-/// The message with an MQRFH2 of these properties in front; as it is if there are none. The header is in native encoding,
-/// and in the character set of the data if that can be one of headers.
+/// Returns the message with `properties` prepended in an MQRFH2, or unchanged if there are none. The header
+/// uses the native encoding, and the data's character set if that is valid for headers, otherwise UTF-8.
 pub fn rfh2_of(properties: &Properties, of: Described, data: &Bytes) -> (Described, Bytes) {
     if properties.is_empty() {
         return (of, data.clone());
@@ -191,7 +194,8 @@ pub fn rfh2_of(properties: &Properties, of: Described, data: &Bytes) -> (Describ
     (described, out.freeze())
 }
 
-/// Says what follows a header in this character set. What was inherited and still can be is.
+/// Updates `header`, whose own character set is `ccsid`, to describe `following`. Keeps MQCCSI_INHERIT if it
+/// is still correct.
 fn describe(header: &mut Mqrfh2, following: Described, ccsid: Ccsid) {
     (header.format, header.encoding) = (following.format, following.encoding);
     if header.ccsid.0 != following.ccsid.0 && !(header.ccsid == Ccsid::INHERIT && following.ccsid == ccsid) {
@@ -199,30 +203,30 @@ fn describe(header: &mut Mqrfh2, following: Described, ccsid: Ccsid) {
     }
 }
 
-/// MQRFH2 one behind the other that are looked at; further ones are data.
+/// The maximum number of consecutive MQRFH2 headers to parse. Any further ones are treated as data.
 const HEADERS_MAX: usize = 256;
 
-/// The MQRFH2 at the front of a message.
+/// The consecutive MQRFH2 headers at the start of a message.
 struct Chain {
     links: Vec<Link>,
-    /// What follows them, and where.
+    /// The description of the data after the headers, which starts at offset `length`.
     next: Described,
     length: usize,
 }
 
 struct Link {
-    /// How it is described.
+    /// The format, encoding and character set of this header itself.
     described: Described,
     header: Mqrfh2,
     length: usize,
-    /// For each of its folders, whether and which properties it holds.
+    /// One entry for each folder, which is `None` unless it is a valid property folder.
     folders: Vec<Option<Holds>>,
 }
 
-/// A folder that holds properties.
+/// A folder that contains properties.
 #[derive(Clone, Copy)]
 struct Holds {
-    /// Whether it has one that [`has_compatible`] looks for.
+    /// Whether it has a property that [`has_compatible`] counts.
     is_compatible: bool,
 }
 
@@ -239,7 +243,7 @@ impl Link {
     }
 }
 
-/// Whether the folders of properties can be read: what MQPUT refuses (2421).
+/// Fails with reason 2421, as MQPUT does, if an `mcd`, `jms`, `usr` or `mqext` folder cannot be parsed.
 pub fn check_folders(of: Described, data: &[u8]) -> Result<(), Reason> {
     const FOLDERS: [&str; 4] = ["mcd", "jms", "usr", "mqext"];
     let links = chain(of, data).links;
@@ -252,7 +256,7 @@ pub fn check_folders(of: Described, data: &[u8]) -> Result<(), Reason> {
     if texts.any(is_bad) { Err(Reason::RFH_FORMAT_ERROR) } else { Ok(()) }
 }
 
-/// Reads headers as long as there are any. What cannot be read is data.
+/// Parses the leading MQRFH2 headers. A header that cannot be decoded ends the chain and is treated as data.
 fn chain(of: Described, data: &[u8]) -> Chain {
     let mut chain = Chain { links: Vec::new(), next: of, length: 0 };
     while chain.next.format == FormatName::RF_HEADER_2 && chain.links.len() < HEADERS_MAX {

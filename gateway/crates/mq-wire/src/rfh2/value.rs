@@ -1,32 +1,32 @@
-//! The value of a property: its type is in the attribute `dt` of its element, its text between the tags.
+//! Typed property values. The element's `dt` attribute gives the type, and its content gives the value.
 
-/// A value with its type.
+/// A typed property value.
 #[derive(Debug, Clone, PartialEq)]
 pub enum PropertyValue {
-    /// `xsi:nil='true'`.
+    /// A null value (`xsi:nil='true'`).
     Null,
-    /// `boolean`.
+    /// The type `boolean`.
     Boolean(bool),
-    /// `i1`.
+    /// The type `i1`.
     Int8(i8),
-    /// `i2`.
+    /// The type `i2`.
     Int16(i16),
-    /// `i4` or `int`.
+    /// The type `i4` or `int`.
     Int32(i32),
-    /// `i8`.
+    /// The type `i8`.
     Int64(i64),
-    /// `r4`.
+    /// The type `r4`.
     Float32(f32),
-    /// `r8`.
+    /// The type `r8`.
     Float64(f64),
-    /// `bin.hex`.
+    /// The type `bin.hex`.
     Bytes(Vec<u8>),
-    /// `string`, `char`, or nothing said.
+    /// The type `string` or `char`, which is also the default when `dt` is absent.
     String(String),
 }
 
 impl PropertyValue {
-    /// The value with this text, if the type is known and the text is one of its values.
+    /// Parses `text` as the type `dt`. Returns `None` if the type is unknown or the text is invalid for it.
     pub(super) fn parse(dt: &str, text: String) -> Option<Self> {
         let trimmed = text.trim();
         Some(match dt {
@@ -47,7 +47,7 @@ impl PropertyValue {
         })
     }
 
-    /// The attribute that says the type, with a blank before it.
+    /// Returns the XML attribute that declares the type, with a leading blank.
     pub(super) fn attribute(&self) -> &'static str {
         match self {
             Self::Null => " xsi:nil='true'",
@@ -63,7 +63,7 @@ impl PropertyValue {
         }
     }
 
-    /// The text, not yet escaped.
+    /// Returns the value as unescaped text.
     pub(super) fn text(&self) -> String {
         match self {
             Self::Null => String::new(),

@@ -1,4 +1,4 @@
-//! Samples of the bodies of calls.
+//! Samples of MQI call bodies.
 
 use bytes::Bytes;
 
@@ -86,7 +86,8 @@ pub(super) fn add(list: &mut List<'_>) {
     add!(list, "SPI ACTIVATE", SpiBody, spi(SpiVerb::ACTIVATE, opaque), |length| length >= 12);
 }
 
-/// With options and FCNO of this version and so many bytes more.
+/// Builds an MQCONN body. The outer `Some` adds the options, and the inner one adds an FCNO with the given
+/// version and number of extra bytes.
 fn connect(options: Option<Option<(u32, usize)>>) -> ConnectBody {
     ConnectBody {
         q_mgr_name: QMgrName(Chars::cut("QM1")),

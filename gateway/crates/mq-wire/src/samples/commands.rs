@@ -1,4 +1,4 @@
-//! Samples of commands, answers and events. The last has every structure.
+//! Samples of PCF commands, responses and events. The last sample contains every parameter type.
 
 use bytes::Bytes;
 
@@ -23,7 +23,7 @@ pub(super) fn add(list: &mut List<'_>) {
     }
 }
 
-/// A message of each kind.
+/// Returns one PCF message of each kind.
 pub fn commands() -> [Message; 4] {
     let command = Message {
         header: Header::command(CommandId::INQUIRE_Q),

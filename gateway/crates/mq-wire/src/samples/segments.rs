@@ -1,4 +1,4 @@
-//! Samples of whole segments and of the structures with which a channel starts.
+//! Samples of complete segments, and of the structures used in the channel handshake.
 
 use bytes::{Bytes, BytesMut};
 
@@ -10,7 +10,7 @@ use crate::{
     UserIdData, encode_segment,
 };
 
-/// The longest segment that samples may have.
+/// The maximum length of a sample segment.
 const SEGMENT_BYTES_MAX: usize = 32_766;
 
 pub(super) fn add(list: &mut List<'_>) {
@@ -229,7 +229,7 @@ fn segment(header: &SegmentHeader, body: &Body) -> Vec<u8> {
     out.to_vec()
 }
 
-/// A segment says its coding itself.
+/// Decodes and re-encodes a segment. The coding argument is ignored, because the header declares its own.
 fn decode_segment(bytes: &[u8], _coding: Coding) -> Result<Vec<u8>, DecodeError> {
     let incomplete = |needed| DecodeError {
         structure: "TSH",

@@ -1,4 +1,4 @@
-//! Samples of the structures that stand in messages and calls.
+//! Samples of the structures that appear in messages and calls.
 
 use super::{List, written};
 use crate::{
@@ -64,7 +64,7 @@ pub(super) fn md(version: i32) -> Mqmd {
         reply_to_q_mgr: QMgrName(Chars::cut("QM2")),
         user_identifier: Chars::cut("app"),
         accounting_token: AccountingToken([4; 32]),
-        // As some clients pad: with zeros.
+        // Padded with zeros, as some clients do.
         appl_identity_data: Chars::from_bytes([0; 32]),
         put_appl_type: ApplType::JAVA,
         put_appl_name: Chars::cut("demo.Main"),

@@ -1,4 +1,4 @@
-//! CAUT, user and password. It is answered by a plain STATUS.
+//! CAUT, the structure that carries a user id and password. The peer acknowledges it with an empty STATUS.
 
 use bytes::Bytes;
 
@@ -6,32 +6,31 @@ use crate::{DecodeError, Reader, Secret, Writer};
 
 const TITLE: &str = "CAUT";
 
-/// User and password. Both are in the character set of the segment.
+/// A user id and password, both in the segment's character set.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ConnAuth {
-    /// 1 is user and password.
+    /// The authentication type; 1 is user id and password.
     pub auth_type: u32,
-    /// Longest user the sender can hold.
+    /// The maximum user id length that the sender supports.
     pub user_id_length_max: u32,
-    /// Longest password the sender can hold.
+    /// The maximum password length that the sender supports.
     pub password_length_max: u32,
-    /// Two more words, from FAP 17 on.
+    /// Two additional 32-bit fields, present at FAP 17 and later.
     pub extension: Option<[u32; 2]>,
-    /// The user.
     pub user_id: Bytes,
-    /// Length of the password in clear, even when it is sent protected and thereby longer.
+    /// The length of the cleartext password, even if the password is sent in its longer protected form.
     pub password_length: u32,
-    /// The rest of the segment: the password, in clear or protected, and padding.
+    /// The rest of the segment: the cleartext or protected password, followed by padding.
     pub password: Secret<Bytes>,
 }
 
 impl ConnAuth {
     /// The structure identifier.
     pub const ID: [u8; 4] = *b"CAUT";
-    /// The level from which on the header has 32 bytes instead of 24.
+    /// The first FAP level at which the header has 32 bytes instead of 24.
     pub const LONG_HEADER_FAP_LEVEL: u8 = 17;
 
-    /// A user with a password in clear, in the form of the level.
+    /// Creates credentials with a cleartext password, in the format for `fap_level`.
     pub fn new(user_id: Bytes, password: Bytes, fap_level: u8) -> Self {
         Self {
             auth_type: 1,
@@ -44,7 +43,7 @@ impl ConnAuth {
         }
     }
 
-    /// Reads the rest of a segment; the agreed level decides about the length of the header.
+    /// Decodes the rest of a segment. The negotiated `fap_level` determines the length of the header.
     pub fn decode(reader: &mut Reader<'_>, fap_level: u8) -> Result<Self, DecodeError> {
         reader.struc_id(TITLE, Self::ID)?;
         let auth_type = reader.field(TITLE, "AuthType")?;
@@ -71,7 +70,6 @@ impl ConnAuth {
         })
     }
 
-    /// Appends it.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         writer.struc_id(Self::ID);
         writer.field(&self.auth_type);
@@ -87,7 +85,8 @@ impl ConnAuth {
         writer.raw(&self.password.0);
     }
 
-    /// The password, if it was sent in clear.
+    /// Returns the password without padding. The result is meaningful only if the password was sent in
+    /// cleartext.
     pub fn password_in_clear(&self) -> &[u8] {
         &self.password.0[..self.password.0.len().min(self.password_length as usize)]
     }

@@ -1,4 +1,5 @@
-//! The segments of asynchronous consumption on a shared socket: REQUEST_MSGS, ASYNC_MESSAGE and NOTIFICATION. None has an API header.
+//! The segments of asynchronous consumption on a shared socket: REQUEST_MSGS, ASYNC_MESSAGE and NOTIFICATION.
+//! None has an API header.
 
 use bytes::BytesMut;
 
@@ -7,55 +8,56 @@ use crate::{DecodeError, GetOptions, MatchOptions, Mqmd, MsgToken, QName, Reader
 const VERSION: u32 = 1;
 
 flags! {
-    /// The RequestFlags of a REQUEST_MSGS, as far as they are understood.
+    /// The known bits of the RequestFlags field in REQUEST_MSGS.
     RequestFlags(u32) {
         /// The request is for a listener that has no buffered message.
         LISTENER_IDLE = 0x01;
         /// The request is for an MQGET, not for a listener.
         GET = 0x08;
-        /// A selection follows.
+        /// A [`MessageSelection`] follows.
         SELECTION = 0x10;
     }
 }
 
-/// REQUEST_MSGS: asks for messages of one handle, and replaces that handle's previous request.
+/// A REQUEST_MSGS segment, which requests messages for one handle and replaces that handle's previous
+/// request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequestMessages {
-    /// The open queue.
+    /// The handle of the open queue.
     pub handle: i32,
-    /// The credit in bytes of data and descriptors. 1 asks for one message, more for read-ahead.
+    /// The credit in bytes of data and descriptors. 1 requests a single message, and larger values enable
+    /// read-ahead.
     pub requested_bytes: u32,
-    /// The buffer length.
+    /// The length of the client's buffer.
     pub max_msg_length: u32,
-    /// MQGMO_*.
+    /// The get-message options (MQGMO_*).
     pub options: GetOptions,
-    /// Milliseconds; -1 is unlimited.
+    /// The wait interval in milliseconds; -1 is unlimited.
     pub wait_interval: i32,
-    /// Who asks.
+    /// Flags that identify the requester as an MQGET or a listener.
     pub flags: RequestFlags,
-    /// The number of the conversation's last message that the client has seen.
+    /// The `global_index` of the last message that the client has seen in this conversation.
     pub global_index: u32,
-    /// Which messages are wanted. Without it, the handle's previous selection applies.
+    /// The message selection. If it is `None`, the handle's previous selection applies.
     pub selection: Option<MessageSelection>,
 }
 
-/// The parts of MQMD and MQGMO that select a message and say how to convert it.
+/// The fields of MQMD and MQGMO that select a message and control its conversion.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MessageSelection {
-    /// Repeated in the messages that answer this selection.
+    /// The selection's index, which is echoed in the messages delivered for it.
     pub index: u16,
-    /// The version, identifiers, character set and encoding that are wanted.
+    /// The requested descriptor version, identifiers, character set and encoding.
     pub md: Mqmd,
-    /// MQMO_*.
+    /// The match options (MQMO_*).
     pub match_options: MatchOptions,
-    /// For MQMO_MATCH_MSG_TOKEN.
+    /// The token to match with MQMO_MATCH_MSG_TOKEN.
     pub token: MsgToken,
 }
 
 impl RequestMessages {
     const TITLE: &str = "REQUEST_MSGS";
 
-    /// Reads it.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         reader.take(Self::TITLE, "Version", 4)?;
         let handle = reader.field(Self::TITLE, "Handle")?;
@@ -110,36 +112,36 @@ impl RequestMessages {
     }
 }
 
-/// ASYNC_MESSAGE without its data: a message, or the reason why a request failed.
+/// An ASYNC_MESSAGE segment without its data. It delivers a message, or reports why a request failed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AsyncMessage {
-    /// The open queue.
+    /// The handle of the open queue.
     pub handle: i32,
-    /// Counts the messages of the handle, from 1.
+    /// The message's sequence number for this handle, starting at 1.
     pub index: u32,
-    /// Counts the messages of the conversation, from 1.
+    /// The message's sequence number in the conversation, starting at 1.
     pub global_index: u32,
-    /// The selection that it answers.
+    /// The index of the selection that this message is delivered for.
     pub selection_index: u16,
     /// The reason code of the get.
     pub reason: Reason,
-    /// Bytes of data in all segments.
+    /// The number of data bytes in all segments together.
     pub delivered_length: u32,
-    /// Bytes of the whole message.
+    /// The length of the whole message in bytes.
     pub whole_length: u32,
-    /// Lets the client ask for this message again.
+    /// The token with which the client can request this message again.
     pub token: MsgToken,
     /// The resolved queue name.
     pub queue: QName,
-    /// The descriptor.
     pub md: Mqmd,
 }
 
 impl AsyncMessage {
-    /// The most bytes that [`Self::encode`] writes.
+    /// The maximum number of bytes that [`Self::encode`] writes.
     pub const HEAD_BYTES_MAX: usize = 104 + 364;
 
-    /// Appends what precedes `data_length` bytes of data in a segment. Only segment 0 describes the message.
+    /// Appends the header that precedes `data_length` bytes of data in a segment. Only segment 0 describes
+    /// the message.
     pub fn encode(&self, segment_index: u16, data_length: u32, writer: &mut Writer<'_>) {
         writer.field(&VERSION);
         writer.field(&self.handle);
@@ -155,7 +157,7 @@ impl AsyncMessage {
         writer.field(&self.delivered_length);
         writer.field(&self.whole_length);
         writer.field(&self.token);
-        // Status. Its bits are not published; this is what IBM MQ 9.1 sends.
+        // The status field. Its bits are undocumented, so use the value that IBM MQ 9.1 sends.
         writer.field(&1_u16);
         let (mut name, length) = (BytesMut::new(), self.queue.trimmed().len());
         writer.beside(&mut name).field(&self.queue);
@@ -167,7 +169,7 @@ impl AsyncMessage {
 }
 
 constants! {
-    /// What a NOTIFICATION is about.
+    /// The type of a NOTIFICATION.
     pub struct NotificationCode(u32), "" {
         CONN_STATE = 3, "the client starts, suspends or stops its listeners";
         CONN_STATE_REPLY = 4, "answer to CONN_STATE";
@@ -178,14 +180,14 @@ constants! {
     }
 }
 
-/// NOTIFICATION.
+/// A NOTIFICATION segment, which reports a state change in asynchronous consumption.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Notification {
-    /// The open queue, or -1 for the conversation.
+    /// The handle of the open queue, or -1 for the conversation.
     pub handle: i32,
-    /// What it is about.
+    /// The type of notification.
     pub code: NotificationCode,
-    /// Depends on the code.
+    /// A value whose meaning depends on `code`.
     pub value: u32,
 }
 
@@ -194,7 +196,6 @@ impl Notification {
     /// The value of CONN_STATE that starts the listeners.
     pub const STARTED: u32 = 2;
 
-    /// Reads it.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         reader.take(Self::TITLE, "Version", 4)?;
         Ok(Self {
@@ -204,7 +205,6 @@ impl Notification {
         })
     }
 
-    /// Appends it.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         writer.field(&VERSION);
         writer.field(&self.handle);

@@ -1,75 +1,75 @@
-//! ID, the initial data with which a channel starts.
+//! ID, the initial data that both ends exchange when a channel starts.
 
 use crate::{Ccsid, ChannelName, Chars, QMgrName};
 
 sized_struct! {
-    /// The initial data: what one side proposes or accepts. Lengths seen: 44, 102, 104, 128, 160, 208 and 240.
+    /// The channel parameters that one side proposes or accepts. Lengths of 44, 102, 104, 128, 160, 208 and
+    /// 240 bytes have been observed.
     pub struct InitialData, "ID", id b"ID  ", least 44, whole 240 {
-        /// Level of the protocol; the lower one wins.
+        /// The protocol level. The lower of the two sides' levels is used.
         fap_level: u8 = 0,
-        /// What the sender can do.
+        /// The first byte of the sender's capabilities.
         cap_flags_1: CapFlags1 = CapFlags1::empty(),
-        /// Which of the partner's `cap_flags_1` are refused.
+        /// The peer's `cap_flags_1` that the sender rejects.
         ecap_flags_1: CapFlags1 = CapFlags1::empty(),
-        /// Which of the partner's values are not accepted.
+        /// The first byte of flags for the peer's values that the sender rejects.
         err_flags_1: ErrFlags1 = ErrFlags1::empty(),
-        /// Zero.
+        /// Reserved; zero.
         reserved: [u8; 2] = [0; 2],
-        /// Messages in a batch, on message channels.
+        /// The maximum number of messages in a batch, on message channels.
         max_msgs_per_batch: u16 = 0,
-        /// Longest segment, header included.
+        /// The maximum segment length, including the header.
         max_transmission_size: u32 = 0,
-        /// Longest message.
+        /// The maximum message length.
         max_msg_size: u32 = 0,
-        /// After this sequence number comes 1 again, on message channels.
+        /// The highest sequence number before it wraps to 1, on message channels.
         seq_wrap_value: u32 = 0,
-        /// The channel.
         channel_name: ChannelName = ChannelName::BLANK,
-        /// What the sender can do.
+        /// The second byte of the sender's capabilities.
         cap_flags_2: CapFlags2 = CapFlags2::empty(),
-        /// Which of the partner's `cap_flags_2` are refused.
+        /// The peer's `cap_flags_2` that the sender rejects.
         ecap_flags_2: CapFlags2 = CapFlags2::empty(),
-        /// Character set of this structure's sender.
+        /// The sender's character set.
         ccsid: u16 = 0,
-        /// The queue manager wanted, or that of the answering side.
+        /// The name of the requested queue manager, or of the responding one.
         q_mgr_name: QMgrName = QMgrName::BLANK,
-        /// Seconds; 0 is none.
+        /// The heartbeat interval in seconds; 0 disables heartbeats.
         heartbeat_interval: u32 = 0,
-        /// Not to be relied on; 0 from a responder.
+        /// An unreliable length field. A responder sends 0.
         efl_length: u16 = 0,
-        /// Which of the partner's values are not accepted.
+        /// The second byte of flags for the peer's values that the sender rejects.
         err_flags_2: ErrFlags2 = ErrFlags2::empty(),
-        /// Zero.
+        /// Reserved; zero.
         reserved_1: u8 = 0,
-        /// Header compressions in order of preference, FF unused.
+        /// Header compression methods in order of preference; 0xFF marks an unused entry.
         hdr_comp_list: [u8; 2] = [0, 0xFF],
-        /// Message compressions in order of preference, FF unused.
+        /// Message compression methods in order of preference; 0xFF marks an unused entry.
         msg_comp_list: [u8; 16] = NO_COMPRESSION,
-        /// Zero.
+        /// Reserved; zero.
         reserved_2: [u8; 2] = [0; 2],
-        /// Bytes after which TLS changes its keys; 0 is never.
+        /// The number of bytes after which the TLS keys are renewed; 0 is never.
         ssl_key_reset: u32 = 0,
-        /// Conversations that may share the socket; 0 is no sharing.
+        /// The maximum number of conversations that share the socket; 0 disables sharing.
         conv_per_socket: i32 = 0,
-        /// What the sender can do.
+        /// The third byte of the sender's capabilities.
         cap_flags_3: CapFlags3 = CapFlags3::empty(),
-        /// Which of the partner's `cap_flags_3` are refused.
+        /// The peer's `cap_flags_3` that the sender rejects.
         ecap_flags_3: CapFlags3 = CapFlags3::empty(),
-        /// Zero.
+        /// Reserved; zero.
         reserved_3: [u8; 2] = [0; 2],
-        /// Information only.
+        /// The sender's process id, for information only.
         process_id: u32 = 0,
-        /// Information only.
+        /// The sender's thread id, for information only.
         thread_id: u32 = 0,
-        /// Information only.
+        /// The sender's trace id, for information only.
         trace_id: u32 = 0,
-        /// Four letters and eight digits: product and its version.
+        /// The product as four letters, followed by its version as eight digits.
         product_id: Chars<12> = Chars::BLANK,
         /// Identifier of the queue manager.
         q_mgr_id: Chars<48> = Chars::BLANK,
-        /// Algorithms of password protection in order of preference, FFFF unused.
+        /// Password protection algorithms in order of preference; 0xFFFF marks an unused entry.
         password_algorithms: [u16; 10] = [0xFFFF; 10],
-        /// Random bytes that take part in password protection.
+        /// Random bytes used for password protection.
         random: [u8; 12] = [0; 12],
     }
 }
@@ -81,92 +81,93 @@ const NO_COMPRESSION: [u8; 16] = {
 };
 
 impl InitialData {
-    /// The character set of the sender.
+    /// Returns the sender's character set.
     pub const fn sender_ccsid(&self) -> Ccsid {
         Ccsid(self.ccsid as i32)
     }
 }
 
 flags! {
-    /// CapFlags1: with 0x26 a client opens, with 0x07 a sender, with 0x08 a requester.
+    /// The first byte of capability flags. A client initially sends 0x26, a sender channel 0x07, and a
+    /// requester channel 0x08.
     CapFlags1(u8) {
         /// Messages have sequence numbers.
         MSG_SEQ = 0x01;
-        /// Can convert.
+        /// The sender can convert data.
         CONVERSION_CAPABLE = 0x02;
         /// A message may span segments.
         SPLIT_MESSAGE = 0x04;
-        /// A requester: the partner is to send.
+        /// The sender is a requester channel, so the peer must send the messages.
         REQUEST_INITIATION = 0x08;
-        /// A security flow is wanted.
+        /// A security exchange is requested.
         REQUEST_SECURITY = 0x10;
-        /// An MQI channel.
+        /// The channel is an MQI channel.
         MQREQUEST = 0x20;
         /// Security on server-connection channels.
         SVRCONN_SECURITY = 0x40;
-        /// Not explained anywhere.
+        /// The meaning of this flag is undocumented.
         RUNTIME = 0x80;
     }
-    /// CapFlags2.
+    /// The second byte of capability flags.
     CapFlags2(u8) {
-        /// Distribution lists.
+        /// Distribution lists are supported.
         DIST_LIST_CAPABLE = 0x01;
-        /// Non-persistent messages outside of batches.
+        /// Non-persistent messages are sent outside batches.
         FAST_MESSAGES_REQUIRED = 0x02;
-        /// The responder converts.
+        /// The responder converts data.
         RESPONDER_CONVERSION = 0x04;
-        /// Two units of work.
+        /// Dual units of work are supported.
         DUAL_UOW = 0x08;
-        /// XA calls.
+        /// XA calls are supported.
         XAREQUEST = 0x10;
-        /// Not explained anywhere.
+        /// The meaning of this flag is undocumented.
         XARUNTIME_APP = 0x20;
-        /// SPI verbs beyond QUERY and OPEN.
+        /// SPI verbs other than QUERY and OPEN are supported.
         SPIREQUEST = 0x40;
-        /// Trace-route messages.
+        /// Trace-route messages are supported.
         TRACE_ROUTE_CAPABLE = 0x80;
     }
-    /// CapFlags3.
+    /// The third byte of capability flags.
     CapFlags3(u8) {
-        /// Message properties.
+        /// Message properties are supported.
         MSG_PROP_CAPABLE = 0x01;
-        /// Multicast.
+        /// Multicast is supported.
         MULTICAST_CAPABLE = 0x02;
-        /// Properties apart.
+        /// Message properties are handled separately.
         MSG_PROP_INT_SEPARATE = 0x04;
-        /// MQGET on a shared socket.
+        /// MQGET is supported on a shared socket.
         MULTIPLEX_SYNCGET = 0x08;
-        /// Password protection.
+        /// Password protection is supported.
         PROT_ALGORITHMS = 0x10;
-        /// Connection tags are made on demand.
+        /// Connection tags can be generated on request.
         GEN_CONNTAG_CAP = 0x20;
     }
-    /// ErrFlags1: the values that are not accepted.
+    /// The first byte of error flags. Each bit marks a proposed value that was rejected.
     ErrFlags1(u8) {
-        /// Character set.
+        /// The character set.
         CCSID = 0x01;
-        /// Encoding.
+        /// The encoding.
         ENCODING = 0x02;
-        /// Longest segment.
+        /// The maximum segment length.
         MAX_TRANSMISSION_SIZE = 0x04;
-        /// Level.
+        /// The protocol level.
         FAP_LEVEL = 0x08;
-        /// Longest message.
+        /// The maximum message length.
         MAX_MSG_SIZE = 0x10;
-        /// Messages in a batch.
+        /// The maximum batch size.
         MAX_MSG_PER_BATCH = 0x20;
-        /// Wrap of sequence numbers.
+        /// The sequence number wrap value.
         SEQ_WRAP_VALUE = 0x40;
-        /// Heartbeat interval.
+        /// The heartbeat interval.
         HEARTBEAT_INTERVAL = 0x80;
     }
-    /// ErrFlags2: the values that are not accepted.
+    /// The second byte of error flags. Each bit marks a proposed value that was rejected.
     ErrFlags2(u8) {
-        /// Header compression.
+        /// The header compression methods.
         HDR_COMP_LIST = 0x01;
-        /// Message compression.
+        /// The message compression methods.
         MSG_COMP_LIST = 0x02;
-        /// TLS key reset.
+        /// The TLS key reset interval.
         SSL_RESET = 0x04;
     }
 }

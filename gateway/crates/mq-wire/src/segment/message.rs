@@ -1,36 +1,38 @@
-//! What message channels send beside headers and data of a message: MSH, RESET, RESYNC and PING.
+//! The control structures of message channels: MSH, RESET, RESYNC and PING.
 
 use bytes::Bytes;
 
 use crate::{DecodeError, DecodeErrorKind, Luwid, Reader, Writer};
 
 sized_struct! {
-    /// The message segment header, first in the body of a MESSAGE. In the first segment of a message follow MQXQH, MQMD and data.
+    /// The message segment header, which starts the body of a MESSAGE segment. In a message's first segment,
+    /// it is followed by MQXQH, MQMD and the data.
     pub struct Msh, "MSH", id b"MSH ", least 20, whole 20 {
         /// Sequence number of the message on its channel.
         seq_number: u32 = 0,
-        /// Bytes of the message in this segment.
+        /// The number of message bytes in this segment.
         data_length: u32 = 0,
-        /// Which segment of the message this is. Not explained anywhere: it may be an offset as well.
+        /// The number of this segment within the message. The field is undocumented, and may instead be an
+        /// offset.
         segment_number: u32 = 0,
-        /// Bytes of the whole message, MQXQH included.
+        /// The length of the whole message, including MQXQH.
         msg_length: u32 = 0,
     }
 }
 
-/// The last batch of a channel that was committed, or one that is in doubt: what both ends keep, and compare.
+/// The identity of a channel's last committed or in-doubt batch. Both ends store it and compare it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LastBatch {
-    /// Its unit of work.
+    /// The batch's unit of work id.
     pub luwid: Luwid,
-    /// The number of its last message; 0 before the first.
+    /// The sequence number of the batch's last message; 0 before the first batch.
     pub sequence: u32,
 }
 
-/// RESET: the sequence number that the next message has.
+/// A RESET segment, which sets the channel's sequence number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Reset {
-    /// The number.
+    /// The sequence number of the next message.
     pub sequence: u32,
 }
 
@@ -39,36 +41,36 @@ const RESYNC: &str = "RESYNC";
 const PING: &str = "PING";
 
 impl Reset {
-    /// Bytes on the wire.
+    /// The encoded length in bytes.
     pub const LENGTH: usize = 8;
 
-    /// Reads it.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         own_length(reader, RESET, &[Self::LENGTH])?;
         Ok(Self { sequence: reader.field(RESET, "SequenceNumber")? })
     }
 
-    /// Appends it.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         writer.field(&(Self::LENGTH as u32));
         writer.field(&self.sequence);
     }
 }
 
-/// RESYNC: which batch is in doubt, or which one was the last. Nobody has published its body; these are the three forms that
-/// public sources allow, the most likely first. The unit of work is in the segment's header in all of them.
+/// A RESYNC segment, which identifies the in-doubt batch or the last batch.
+///
+/// Its body is undocumented. The variants are the three forms that are consistent with public sources, most
+/// likely first. In all of them, the unit of work id is in the segment header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resync {
-    /// Length and sequence number, like RESET.
+    /// A length and a sequence number, as in RESET.
     Numbered(u32),
-    /// Nothing.
+    /// An empty body.
     Bare,
-    /// Length, unit of work and sequence number.
+    /// A length, a unit of work id and a sequence number.
     Whole(Luwid, u32),
 }
 
 impl Resync {
-    /// Reads what is left of the body.
+    /// Decodes the rest of the body.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         if reader.rest().is_empty() {
             return Ok(Self::Bare);
@@ -82,7 +84,6 @@ impl Resync {
         }
     }
 
-    /// Appends it.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         match self {
             Self::Numbered(sequence) => {
@@ -99,22 +100,22 @@ impl Resync {
     }
 }
 
-/// PING: data that comes back.
+/// A PING segment, whose data the peer echoes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ping {
-    /// The length as it stands in front, which probably counts itself.
+    /// The length prefix as received. It probably includes its own four bytes.
     pub length: u32,
-    /// The data.
+    /// The data to echo.
     pub data: Bytes,
 }
 
 impl Ping {
-    /// A ping with this data.
+    /// Creates a ping that carries `data`.
     pub fn new(data: Bytes) -> Self {
         Self { length: u32::try_from(data.len() + 4).unwrap_or(u32::MAX), data }
     }
 
-    /// Reads it, whether the length counts itself or not.
+    /// Decodes a ping, accepting a length prefix that either includes or excludes itself.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let left = reader.rest().len();
         let length = own_length(reader, PING, &[left, left.saturating_sub(4)])? as u32;
@@ -122,14 +123,13 @@ impl Ping {
         Ok(Self { length, data: Bytes::copy_from_slice(data) })
     }
 
-    /// Appends it.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         writer.field(&self.length);
         writer.raw(&self.data);
     }
 }
 
-/// The length that a structure says of itself: one of these.
+/// Reads a structure's length prefix, which must be one of `allowed`.
 fn own_length(reader: &mut Reader<'_>, title: &'static str, allowed: &[usize]) -> Result<usize, DecodeError> {
     let at_length = reader.clone();
     let found: u32 = reader.field(title, "Length")?;

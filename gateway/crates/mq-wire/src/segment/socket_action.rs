@@ -1,9 +1,9 @@
-//! SOCKET_ACTION, start and end of conversations on a shared socket.
+//! SOCKET_ACTION, which starts and ends conversations on a shared socket.
 
 use crate::{DecodeError, Reader, Writer};
 
 constants! {
-    /// What a SOCKET_ACTION does.
+    /// The operation of a SOCKET_ACTION.
     pub struct SocketActionType(u32), "" {
         START = 1, "the client starts a conversation";
         END = 2, "the client ends a conversation; there is no answer";
@@ -13,26 +13,24 @@ constants! {
 
 const TITLE: &str = "SOCKET_ACTION";
 
-/// An action on a conversation. Here even the ids follow the order of the segment.
+/// An action on a conversation. Unlike in the segment header, the ids use the segment's byte order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SocketAction {
-    /// The conversation concerned.
+    /// The conversation that the action applies to.
     pub conversation_id: u32,
-    /// The request.
     pub request_id: u32,
-    /// What is to be done.
+    /// The operation to perform.
     pub action: SocketActionType,
-    /// Thread of the sender, information only.
+    /// The sender's thread id, for information only.
     pub parm_1: u32,
-    /// Trace id of the sender, information only.
+    /// The sender's trace id, for information only.
     pub parm_2: u32,
 }
 
 impl SocketAction {
-    /// Bytes on the wire.
+    /// The encoded length in bytes.
     pub const LENGTH: usize = 20;
 
-    /// Reads it.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             conversation_id: reader.field(TITLE, "ConversationId")?,
@@ -43,7 +41,6 @@ impl SocketAction {
         })
     }
 
-    /// Appends it.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         writer.field(&self.conversation_id);
         writer.field(&self.request_id);

@@ -1,11 +1,11 @@
-//! STATUS, a code or plain consent.
+//! STATUS, which carries a status code or, with an empty body, an acknowledgement.
 
 use bytes::Bytes;
 
 use crate::{DecodeError, DecodeErrorKind, Reader, Writer};
 
 constants! {
-    /// Why a channel is refused or ends.
+    /// The reason why a channel is refused or closed.
     pub struct StatusCode(u32), "" {
         NONE = 0x00, "no error";
         NO_CHANNEL = 0x01, "there is no channel of that name: define it at this end";
@@ -50,24 +50,23 @@ constants! {
 
 const TITLE: &str = "STATUS";
 
-/// A status with a code. A segment without a body is the plain consent.
+/// The body of a STATUS segment. A segment without a body is a plain acknowledgement.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Status {
-    /// The code.
     pub code: StatusCode,
-    /// A value that goes with some codes.
+    /// An additional value that accompanies some codes.
     pub value: Option<u32>,
-    /// What newer partners add.
+    /// Additional bytes sent by newer peers.
     pub tail: Bytes,
 }
 
 impl Status {
-    /// A status with a code and nothing else.
+    /// Creates a status with only a code.
     pub const fn new(code: StatusCode) -> Self {
         Self { code, value: None, tail: Bytes::new() }
     }
 
-    /// Reads the rest of a segment; `None` is the plain consent.
+    /// Decodes the rest of a segment. Returns `None` for an empty body, which is a plain acknowledgement.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Option<Self>, DecodeError> {
         if reader.rest().is_empty() {
             return Ok(None);
@@ -80,13 +79,13 @@ impl Status {
         }
         let code = reader.field(TITLE, "Code")?;
         let value = if length >= 12 { Some(reader.field(TITLE, "Value")?) } else { None };
-        // Length is never more than the field above could hold; take() compares it with what is there.
+        // The checks above keep this subtraction from underflowing, and `take` checks the result against the
+        // input.
         let more = length as usize - if value.is_some() { 12 } else { 8 };
         let tail = Bytes::copy_from_slice(reader.take(TITLE, "tail", more)?);
         Ok(Some(Self { code, value, tail }))
     }
 
-    /// Appends it.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         let length = if self.value.is_some() { 12 } else { 8 };
         writer.field(&(length + self.tail.len() as u32));

@@ -1,4 +1,4 @@
-//! What a segment is, and its flags.
+//! Segment types and control flags.
 
 constants! {
     /// The type of a segment.
@@ -72,17 +72,17 @@ constants! {
 }
 
 impl SegmentType {
-    /// Whether the body starts with the API header: MQI and SPI calls and their replies.
+    /// Returns `true` if the body starts with the API header, as in MQI and SPI calls and their replies.
     pub const fn is_call(self) -> bool {
         matches!(self.0, 0x81..=0x9F)
     }
 
-    /// Whether it is the answer to a call.
+    /// Returns `true` if this is the reply to a call.
     pub const fn is_reply(self) -> bool {
         matches!(self.0, 0x91..=0x9F | 0xB1..=0xBF)
     }
 
-    /// The answer to this call; `None` for what is no call.
+    /// Returns the reply type for this call, or `None` if this is not a call request.
     pub const fn reply(self) -> Option<Self> {
         match self.0 {
             0x81..=0x8F | 0xA1..=0xAF => Some(Self(self.0 + 0x10)),
@@ -92,26 +92,26 @@ impl SegmentType {
 }
 
 flags! {
-    /// ControlFlags1.
+    /// The first byte of a segment's control flags.
     ControlFlags1(u8) {
-        /// The sender wants an answer.
+        /// The sender requests a confirmation.
         CONFIRM_REQUEST = 0x01;
-        /// Not accepted as proposed, or an error status.
+        /// The proposal was not accepted, or the segment carries an error status.
         ERROR = 0x02;
-        /// The partner is asked to close.
+        /// The sender asks the peer to close the channel.
         REQUEST_CLOSE = 0x04;
-        /// The sender closes now.
+        /// The sender is closing the channel.
         CLOSE_CHANNEL = 0x08;
         /// The first segment of a call, reply or message.
         FIRST = 0x10;
-        /// The last segment.
+        /// The last segment of a call, reply or message.
         LAST = 0x20;
-        /// Consent to a confirm request, on message channels.
+        /// Acknowledges a confirm request, on message channels.
         REQUEST_ACCEPTED = 0x40;
-        /// A message of the batch went to the dead-letter queue.
+        /// A message in the batch was put to the dead-letter queue.
         DLQ_USED = 0x80;
     }
-    /// ControlFlags2.
+    /// The second byte of a segment's control flags.
     ControlFlags2(u8) {
         /// Headers are compressed.
         HDRCOMP = 0x01;
@@ -119,7 +119,7 @@ flags! {
         MSGCOMP = 0x02;
         /// A compression header follows.
         CSH = 0x04;
-        /// Mark of the commit interval, on message channels.
+        /// Marks the commit interval, on message channels.
         CMIT_INTERVAL = 0x08;
     }
 }

@@ -26,9 +26,10 @@ const TYPES: [&str; 16] = [
 
 /// A pattern such as `CN=till-*,O=Example`.
 ///
-/// A name matches if it has every attribute of the pattern, ignoring case. A value can start or end with `*`. OU and DC can be
-/// repeated, and are compared by position. A name that repeats any other attribute of the pattern does not match.
-/// SERIALNUMBER is a hexadecimal number, in which colons, blanks and leading zeros do not count.
+/// A name matches if it has every attribute of the pattern, ignoring case. A value can start or end with `*`.
+/// OU and DC can be repeated, and are compared by position. A name that repeats any other attribute of the
+/// pattern does not match. SERIALNUMBER is a hexadecimal number, in which colons, blanks and leading zeros do
+/// not count.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerName {
     text: String,
@@ -43,7 +44,7 @@ pub struct PeerNameError(String);
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Attribute {
     kind: String,
-    /// In lower case, without its wildcards.
+    /// The value in lower case, without its wildcards.
     value: String,
     open_start: bool,
     open_end: bool,
@@ -68,8 +69,8 @@ impl PeerName {
         self.attributes.iter().any(|attribute| attribute.kind == SERIAL_NUMBER)
     }
 
-    /// Returns a key that is greater for a more specific pattern. Attributes are compared in order of their types: an exact
-    /// value ranks above a wildcard, and a longer value above a shorter one.
+    /// Returns a key that is greater for a more specific pattern. Attributes are compared in order of their
+    /// types: an exact value ranks above a wildcard, and a longer value above a shorter one.
     pub fn specificity(&self) -> Vec<Vec<(bool, usize)>> {
         let rank =
             |attribute: &Attribute| (!attribute.open_start && !attribute.open_end, attribute.value.len());
@@ -108,7 +109,7 @@ impl fmt::Display for PeerName {
 }
 
 impl Attribute {
-    /// Parses `TYPE=value`. Each character comes with whether it was escaped.
+    /// Parses `TYPE=value`. Each character is paired with a flag that is `true` if it was escaped.
     fn parse(characters: &[(char, bool)]) -> Result<Self, PeerNameError> {
         let equals = characters.iter().position(|character| *character == ('=', false));
         let equals = equals.ok_or_else(|| PeerNameError("an attribute has no =".to_owned()))?;

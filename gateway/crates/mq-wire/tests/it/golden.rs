@@ -1,4 +1,4 @@
-//! Recorded conversations of IBM's classes (tests/golden/wire): what is read is written again byte for byte.
+//! Checks that recorded conversations of IBM's Java classes (tests/golden/wire) round-trip byte for byte.
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "what is wrong with a recording fails the test")]
 
@@ -13,7 +13,7 @@ struct Recorded {
     bytes: Bytes,
 }
 
-/// The segments of a file.
+/// Loads the segments of a recording.
 fn recorded(file: &str) -> Vec<Recorded> {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../tests/golden/wire").join(file);
     let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
@@ -40,13 +40,13 @@ fn header_of(segment: &Recorded) -> SegmentHeader {
     header
 }
 
-/// Whether the segment holds a whole call; the others were recorded without the rest of it.
+/// Returns `false` for a segment that holds only part of a call. The rest of such a call was not recorded.
 fn is_whole(header: &SegmentHeader) -> bool {
     !header.segment_type.is_call()
         || header.control_flags_1.contains(ControlFlags1::FIRST | ControlFlags1::LAST)
 }
 
-/// Decodes a file whole; returns how many segments, and how many of them were parts of calls.
+/// Round-trips every segment in a recording. Returns the number of segments and the number of partial calls.
 fn whole(file: &str, fap_level: u8) -> (usize, usize) {
     let segments = recorded(file);
     let mut parts = 0;
@@ -57,7 +57,7 @@ fn whole(file: &str, fap_level: u8) -> (usize, usize) {
             let decoded = Body::decode(&header, &body, fap_level);
             let decoded = decoded.unwrap_or_else(|error| panic!("{}: {error}", segment.place));
             let opaque = matches!(&decoded, Body::Opaque(_) | Body::Call(_, Call::Opaque(_)));
-            // A heartbeat says nothing.
+            // Only empty bodies, such as heartbeats, may remain opaque.
             assert!(!opaque || body.is_empty(), "{}: {} has no structure", segment.place, segment.type_name);
             let mut out = BytesMut::new();
             decoded.encode(&mut Writer::as_read(&mut out, header.coding()));
@@ -75,7 +75,7 @@ fn whole(file: &str, fap_level: u8) -> (usize, usize) {
 
 #[test]
 fn unshared_conversation_comes_back_whole() {
-    // 72 and 76 are the last segments of a long put and a long get.
+    // Segments 72 and 76 are the last segments of a long put and a long get.
     assert_eq!(whole("base-fap12-tsh.jsonl", 12), (91, 2));
 }
 
@@ -105,7 +105,8 @@ fn headers_of_the_others_come_back_and_their_bodies_can_be_read() {
             let mut out = BytesMut::new();
             encode_segment(&header, &body, &mut out);
             assert_eq!(out, segment.bytes, "{}", segment.place);
-            // The credentials of base-extra.jsonl come from several levels: only one of them is 17.
+            // Skip credentials, because those in base-extra.jsonl come from several FAP levels, only one of
+            // which is 17.
             if is_whole(&header) && header.segment_type != SegmentType::CONAUTH_INFO {
                 let decoded = Body::decode(&header, &body, fap_level);
                 decoded.unwrap_or_else(|e| panic!("{}: {}: {e}", segment.place, segment.type_name));
@@ -116,7 +117,7 @@ fn headers_of_the_others_come_back_and_their_bodies_can_be_read() {
     assert_eq!(counts, [89, 89, 94, 146, 241, 225, 239, 212, 350]);
 }
 
-/// This one was not recorded: it is reconstructed from public descriptions.
+/// This conversation is reconstructed from public descriptions, not recorded.
 #[test]
 fn a_batch_of_a_message_channel_comes_back_whole() {
     assert_eq!(whole("message-channel.jsonl", 13), (8, 0));

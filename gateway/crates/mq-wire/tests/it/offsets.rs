@@ -1,4 +1,5 @@
-//! The places of fields against the tables of the specification: `FIELDS` follows from the declarations, this does not.
+//! Checks the generated `FIELDS` tables against offsets that are written out independently of the
+//! declarations.
 
 use mq_wire::{
     FieldInfo, Fopa, InitialData, Lpoo, Mqdlh, Mqgmo, Mqmd, Mqmde, Mqod, Mqpmo, Mqsts, Mqxqh, UserIdData,

@@ -1,4 +1,5 @@
-//! Every structure and body: round trip in every coding, every truncation refused, and no bytes that make it panic.
+//! Checks that every structure and body round-trips in every coding, rejects truncation, and never panics on
+//! arbitrary input.
 
 use bytes::{Bytes, BytesMut};
 use mq_wire::samples::{Sample, all_samples};
@@ -51,7 +52,7 @@ fn the_first_byte_decides_about_structures_with_an_identifier() {
     }
 }
 
-/// How a message is wanted in little-endian Latin-1, or big-endian EBCDIC.
+/// Returns options that convert to big-endian EBCDIC, or otherwise to little-endian Latin-1.
 fn wanted(ebcdic: bool) -> Wanted {
     let (encoding, ccsid) =
         if ebcdic { (Encoding::BIG, Ccsid(500)) } else { (Encoding::LITTLE, Ccsid::LATIN_1) };
@@ -87,7 +88,7 @@ fn every_cut_of_a_message_is_refused_or_harmless() {
     }
 }
 
-/// A sample with a few bytes changed, cut or lengthened.
+/// Generates a sample with a few bytes changed, removed or appended.
 fn mutated() -> impl Strategy<Value = Vec<u8>> {
     let samples = all_samples();
     let changes = prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..8);
@@ -104,7 +105,7 @@ fn mutated() -> impl Strategy<Value = Vec<u8>> {
         })
 }
 
-/// Messages with headers one behind the other, with a few bytes changed.
+/// Generates a message with a chain of headers and a few bytes changed.
 fn chain() -> impl Strategy<Value = Vec<u8>> {
     let messages = fuzz::messages();
     let changes = prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4);
@@ -112,7 +113,7 @@ fn chain() -> impl Strategy<Value = Vec<u8>> {
         let mut bytes = Vec::new();
         for (at, chosen) in chosen.iter().enumerate() {
             let (_, _, message) = &messages[*chosen];
-            // The text behind a header gives way to the next one.
+            // Replace the text after the previous header with the next header.
             bytes.truncate(if at == 0 { 0 } else { bytes.len() - 8 });
             bytes.extend(message);
         }
@@ -124,7 +125,7 @@ fn chain() -> impl Strategy<Value = Vec<u8>> {
     })
 }
 
-/// Something like folders, in two headers.
+/// Generates two MQRFH2 headers with valid and invalid folders.
 fn folder() -> impl Strategy<Value = Vec<u8>> {
     let token = prop::sample::select(vec![
         "<usr>",
@@ -166,7 +167,8 @@ fn folder() -> impl Strategy<Value = Vec<u8>> {
     })
 }
 
-/// A whole segment of any type with any body: random, or a sample after the API header.
+/// Generates a complete segment of any type. The body is random or a mutated sample, optionally after an API
+/// header.
 fn segment() -> impl Strategy<Value = Vec<u8>> {
     let body = prop_oneof![prop::collection::vec(any::<u8>(), 0..600), mutated()];
     (any::<u8>(), 1..3_u8, any::<bool>(), body).prop_map(|(segment_type, order, call, body)| {

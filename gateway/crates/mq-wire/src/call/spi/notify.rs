@@ -1,4 +1,4 @@
-//! SPI NOTIFY, with which a client ends the waiting get of one of its connections.
+//! SPI NOTIFY, which a client sends to cancel a waiting MQGET on one of its connections.
 
 use super::Parts;
 use crate::{DecodeError, Reader, Writer};
@@ -6,14 +6,13 @@ use crate::{DecodeError, Reader, Writer};
 /// The request, decoded from [`SpiCall::Opaque`](super::SpiCall::Opaque).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SpiNotify {
-    /// The connection, as its MQCONN reply named it. It may be on another socket.
+    /// The target connection's id, from its MQCONN reply. That connection may be on another socket.
     pub connection_id: [u8; 24],
 }
 
 const LETTER: u8 = b'N';
 
 impl SpiNotify {
-    /// Reads it.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Parts::decode(reader, LETTER)?;
         reader.take("SPNI", "Options", 4)?;

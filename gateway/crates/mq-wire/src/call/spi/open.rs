@@ -1,4 +1,4 @@
-//! SPI OPEN, how clients open queues from command level 700 on.
+//! SPI OPEN, which clients use to open queues at command level 700 and later.
 
 use bytes::{Bytes, BytesMut};
 
@@ -7,64 +7,62 @@ use crate::call::take_slice;
 use crate::{Chars, DecodeError, DecodeErrorKind, Mqod, OpenOptions, Reader, Writer};
 
 sized_struct! {
-    /// The open options of the SPI; 32 bytes, 88 with message protection. A reply has as many as its request, else
-    /// the client refuses it.
+    /// The SPI open options: 32 bytes, or 88 with message protection. The client rejects a reply whose LPOO
+    /// differs in length from the request's.
     pub struct Lpoo, "LPOO", id b"LPOO", least 32, whole 88 {
-        /// 1 with 32 bytes.
+        /// The version; 1 in the 32-byte form.
         version: u32 = 1,
-        /// How to open the object.
         open_options: OpenOptions = OpenOptions::empty(),
-        /// Which context to save: 1 identity, 2 origin, 4 user.
+        /// Flags that select the context to save: 1 identity, 2 origin, 4 user.
         lpi_options: u32 = 0,
-        /// Default persistence; -1 unknown.
+        /// The default persistence; -1 if unknown.
         def_persistence: i32 = -1,
-        /// Default put response, 1 synchronous.
+        /// The default put response type; 1 is synchronous.
         def_put_response: i32 = -1,
-        /// Default read-ahead, 2 disabled.
+        /// The default read-ahead setting; 2 is disabled.
         def_read_ahead: i32 = -1,
-        /// Property control.
+        /// The queue's property control setting.
         property_control: i32 = -1,
-        /// Queue for what message protection refuses.
+        /// The queue for messages that message protection rejects.
         protection_error_queue: Chars<48> = Chars::BLANK,
         /// Offset of the policy from the start of SPOO.
         policy_offset: u32 = 0,
-        /// Not understood.
+        /// The meaning of this field is not known.
         policy_length: u32 = 0,
     }
 }
 
 impl Lpoo {
-    /// The short form, without message protection.
+    /// Returns the short form, which omits the message protection fields.
     pub fn short() -> Self {
         Self { length: Self::LEAST, ..Self::default() }
     }
 }
 
-/// Request and reply of OPEN.
+/// An SPI OPEN request or reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SpiOpen {
     /// Version of SPOU.
     pub in_out_version: u32,
     /// Version of SPOI or SPOO.
     pub version: u32,
-    /// Whether it is the reply.
+    /// `true` for a reply, `false` for a request.
     pub reply: bool,
-    /// The options.
+    /// The open options.
     pub lpoo: Lpoo,
-    /// What to open; the reply has the resolved names.
+    /// The object to open. The reply has the resolved names.
     pub od: Mqod,
-    /// What follows: strings, or a policy of message protection.
+    /// The remaining bytes: strings, or a message protection policy.
     pub tail: Bytes,
 }
 
 const LETTER: u8 = b'O';
 
 impl SpiOpen {
-    /// Reads it.
     pub fn decode(reader: &mut Reader<'_>, body: &Bytes) -> Result<Self, DecodeError> {
         let Parts { in_out_version, version, reply, more } = Parts::decode(reader, LETTER)?;
         let start = reader.position();
-        // LPOO does not say its length; what follows it does.
+        // LPOO has no length field, so infer its length from the bytes after the short form.
         let mut behind_short = reader.clone();
         let short = behind_short.take(Lpoo::TITLE, "open_options", Lpoo::LEAST).is_err()
             || behind_short.at_struc_id(Mqod::ID)
@@ -84,7 +82,6 @@ impl SpiOpen {
         Ok(Self { in_out_version, version, reply, lpoo, od, tail })
     }
 
-    /// Appends it.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         let mut inner =
             BytesMut::with_capacity(Lpoo::WHOLE + Mqod::length(self.od.version) + self.tail.len());

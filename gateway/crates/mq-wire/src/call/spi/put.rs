@@ -11,7 +11,7 @@ use crate::{Coding, DecodeError, Mqmd, Mqpmo, Reader, Writer};
 pub struct SpiPut {
     /// The descriptor as the application set it.
     pub md: Mqmd,
-    /// How to put.
+    /// The put-message options.
     pub pmo: Mqpmo,
     /// The SPI's own options. JMS sets none.
     pub options: u32,
@@ -22,7 +22,7 @@ pub struct SpiPut {
 }
 
 impl SpiPut {
-    /// Reads it; the data is a slice of `body`.
+    /// Decodes the request. The data is a slice of `body`.
     pub fn decode(body: &Bytes, coding: Coding) -> Result<Self, DecodeError> {
         let reader = &mut Reader::new(body, coding);
         reader.struc_id("SPPU", *b"SPPU")?;

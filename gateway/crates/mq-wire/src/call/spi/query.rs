@@ -1,31 +1,30 @@
-//! SPI QUERY, which verbs the queue manager has.
+//! SPI QUERY, which lists the verbs that the queue manager supports.
 
 use super::Parts;
 use crate::{DecodeError, DecodeErrorKind, Reader, SpiVerb, Writer};
 
-/// Request and reply of QUERY.
+/// An SPI QUERY request or reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SpiQuery {
     /// Version of SPQU.
     pub in_out_version: u32,
     /// Version of SPQI or SPQO.
     pub version: u32,
-    /// The verbs, each at the position of its number; `None` in the request.
+    /// The capabilities, ordered by verb number; `None` in a request.
     pub capabilities: Option<Vec<SpiCapability>>,
 }
 
-/// What the queue manager can do with a verb; all zeros if it has not got it.
+/// The queue manager's support for one verb. All fields are zero if the verb is unsupported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SpiCapability {
-    /// The verb.
     pub verb: SpiVerb,
-    /// Newest version of SPxU.
+    /// The highest supported version of SPxU.
     pub in_out_version_max: u32,
-    /// Newest version of SPxI.
+    /// The highest supported version of SPxI.
     pub in_version_max: u32,
-    /// Newest version of SPxO.
+    /// The highest supported version of SPxO.
     pub out_version_max: u32,
-    /// 1 for a verb that is there.
+    /// 1 if the verb is supported.
     pub flags: u32,
 }
 
@@ -33,10 +32,9 @@ const LETTER: u8 = b'Q';
 const ENTRY_LENGTH: usize = 20;
 
 impl SpiQuery {
-    /// The request.
+    /// The standard QUERY request.
     pub const REQUEST: Self = Self { in_out_version: 1, version: 1, capabilities: None };
 
-    /// Reads it.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let parts = Parts::decode(reader, LETTER)?;
         let mut query =
@@ -49,14 +47,13 @@ impl SpiQuery {
                 let kind = DecodeErrorKind::Range { found: count.into(), min: 0, max: max as i64 };
                 return Err(at_count.error("SPQO", "Count", kind));
             }
-            // Each entry takes its bytes, so the list is never longer than what is there.
+            // Each entry consumes input, so the input length bounds the allocation.
             let entries = (0..count).map(|_| SpiCapability::decode(reader));
             query.capabilities = Some(entries.collect::<Result<_, _>>()?);
         }
         Ok(query)
     }
 
-    /// Appends it.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         let entries = self.capabilities.as_deref();
         let more = entries.map_or(0, |entries| 4 + ENTRY_LENGTH * entries.len());

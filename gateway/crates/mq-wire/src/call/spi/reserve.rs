@@ -1,25 +1,25 @@
-//! SPI RESERVE, with which a client gets message identifiers in advance.
+//! SPI RESERVE, which lets a client reserve message identifiers in advance.
 
 use super::Parts;
 use crate::{DecodeError, MsgId, Reader, Writer};
 
-/// Request and reply of RESERVE.
+/// An SPI RESERVE request or reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SpiReserve {
-    /// The client asks.
+    /// The client's request.
     Request {
-        /// Length of an identifier: 24.
+        /// The length of an identifier, which is 24.
         id_length: u32,
-        /// How many it wants.
+        /// The number of identifiers requested.
         wanted: u32,
     },
-    /// The queue manager grants.
+    /// The queue manager's reply.
     Reply {
-        /// How many.
+        /// The number of identifiers granted.
         granted: u32,
-        /// Where in the identifier the client counts.
+        /// The offset within the identifier of the counter that the client increments.
         counter_offset: u32,
-        /// The first one. None of those granted may ever be used again.
+        /// The first identifier of the range. Granted identifiers must never be reused.
         base: MsgId,
     },
 }
@@ -27,7 +27,6 @@ pub enum SpiReserve {
 const LETTER: u8 = b'R';
 
 impl SpiReserve {
-    /// Reads it.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         if Parts::decode(reader, LETTER)?.reply {
             return Ok(Self::Reply {
@@ -42,7 +41,6 @@ impl SpiReserve {
         })
     }
 
-    /// Appends it.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         let (reply, more) = match self {
             Self::Request { .. } => (false, 8),

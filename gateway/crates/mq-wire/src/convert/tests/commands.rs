@@ -1,4 +1,4 @@
-//! Commands, trigger messages and strings for IMS.
+//! Conversion tests for PCF commands, trigger messages and IMS strings.
 
 use super::*;
 use crate::Mqtm;
@@ -33,7 +33,7 @@ fn strings_for_ims() {
     }
 }
 
-/// A command of these parameters.
+/// Builds a PCF command with these parameters, in both test codings.
 fn command(count: i32, parameters: &[Part<'_>]) -> (Vec<u8>, Vec<u8>) {
     let (mut big, mut little) = both(&[I(1), I(36), I(3), I(13), I(1), I(1), I(0), I(0), I(count)]);
     let (more_big, more_little) = both(parameters);
@@ -94,7 +94,7 @@ fn every_kind_of_parameter() {
         I(2),
         I(2),
         B(b"\xC1\xC2\0\0"),
-        // A group of one, within a group of two.
+        // A group with one member, nested in a group with two.
         I(20),
         I(16),
         I(8001),
@@ -113,7 +113,7 @@ fn every_kind_of_parameter() {
         I(2),
     ];
     let (mut big, mut little) = command(11, &parts);
-    // Numbers of eight bytes.
+    // Append the 64-bit parameters.
     for (out, order) in [(&mut big, BIG), (&mut little, LITTLE)] {
         let number = |value: i64| if order == BIG { value.to_be_bytes() } else { value.to_le_bytes() };
         let (head_big, head_little) = both(&[I(23), I(24), I(755), I(0)]);
@@ -163,7 +163,7 @@ fn strings_of_commands_grow_and_name_their_set() {
     let (list, _) = both(&[I(6), I(32), I(3011), I(0), I(2), I(4), B("üüab  ".as_bytes())]);
     expected.extend([string, list].concat());
     assert_eq!((&found.data[..], found.warning), (&expected[..], Reason::NONE));
-    // Every string has to say it where the message does not.
+    // With MQCCSI_EMBEDDED, every string must specify its own character set.
     let of = described(FormatName::ADMIN, BIG, Ccsid::EMBEDDED);
     let data = Bytes::from(big);
     let found = convert_message(of, &data, &wanted(BIG, Ccsid::UTF_8));

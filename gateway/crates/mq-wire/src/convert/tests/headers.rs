@@ -1,9 +1,10 @@
-//! Headers: each of them, chains of them, and what they say of what could not be converted.
+//! Conversion tests for single headers, header chains, and the description of unconverted data.
 
 use super::*;
 use crate::Mqmde;
 
-/// A header whose following data is MQSTR in its own form, given by these parts after the common 28 bytes.
+/// Builds a header from the common 28 bytes followed by `rest`. It declares the data as MQSTR in its own
+/// character set.
 fn common(id: &'static str, version: i32, rest: Vec<Part<'static>>) -> Vec<Part<'static>> {
     let length: usize = rest
         .iter()
@@ -19,7 +20,8 @@ fn common(id: &'static str, version: i32, rest: Vec<Part<'static>>) -> Vec<Part<
     parts
 }
 
-/// The parts with text behind them, converted as a whole. Encoding becomes 546 in the expected ones.
+/// Appends text to the header `parts` and checks the conversion of the whole message. The header's Encoding
+/// must become 546.
 #[track_caller]
 fn check(format: FormatName, parts: &[Part<'_>]) {
     let (mut big, mut little) = both(parts);
@@ -30,7 +32,7 @@ fn check(format: FormatName, parts: &[Part<'_>]) {
     assert_eq!(found.warning, Reason::NONE, "{format}");
     assert_eq!(found.described, described(format, LITTLE, L));
     assert_eq!(found.data, little, "{format}");
-    // Every proper prefix is returned as it was, or cut within the text.
+    // A truncated header is returned unchanged, with a warning.
     let header = big.len() - 5;
     for length in 1..header {
         let found = converted(format, &big[..length]);
@@ -64,7 +66,7 @@ fn data_that_cannot_be_converted_is_described_by_the_header_before_it() {
         let mut data = written(coding(BIG, E), |writer| header.encode(writer));
         data.extend(b"\x01\x02");
         let found = converted(FormatName::DEAD_LETTER_HEADER, &data);
-        // Inherited from a header that is not in that set any more.
+        // MQCCSI_INHERIT is replaced, because the header's own character set has changed.
         let ccsid = if ccsid == Ccsid::INHERIT { E } else { ccsid };
         let expected = dlh(BIG, ccsid, format);
         let mut whole = written(Coding::NATIVE, |writer| expected.encode(writer));
@@ -129,7 +131,7 @@ fn a_chain_of_headers() {
         .extend(written(Coding::NATIVE, |writer| Mqmde { encoding: LITTLE, ..inner.clone() }.encode(writer)));
     whole.extend(b"x");
     assert_eq!((&found.data[..], found.warning), (&whole[..], Reason::NONE));
-    // The second is broken: the first describes it as it was.
+    // If the second header is malformed, the first keeps its original description of it.
     data[172] = 0;
     let found = converted(FormatName::DEAD_LETTER_HEADER, &data);
     let mut whole = written(Coding::NATIVE, |writer| outer.encode(writer));
@@ -184,7 +186,7 @@ fn headers_of_fixed_length() {
         vec![I(0), T("LTERM   "), T("MFSMAP  "), T("MQSTR   "), T("PASSWORD"), B(&[0xC1; 16]), T(" 0C ")];
     let (big, mut little) = both(&common("IIH ", 1, names));
     let found = converted(FormatName::IMS, &[&big[..], &ebcdic("x")].concat());
-    // What follows has the form of the header; the fields that would say so are reserved.
+    // The data inherits the header's form, so the reserved description fields stay unchanged.
     little.extend(b"x");
     assert_eq!((&found.data[..], found.warning), (&little[..], Reason::NONE));
     for (version, more) in [(1, vec![]), (2, vec![I(1), I(2), I(3), I(0)])] {
@@ -246,7 +248,7 @@ fn headers_with_more_behind_their_fixed_part() {
     ];
     check(FormatName::REF_MSG_HEADER, &common("RMH ", 1, rmh));
     let dh = vec![
-        // Two objects at 48, records of MsgId and feedback at 240.
+        // Two object records at offset 48, and put message records with MsgId and Feedback at 240.
         I(0),
         I(9),
         I(2),

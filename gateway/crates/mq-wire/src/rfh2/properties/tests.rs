@@ -1,4 +1,4 @@
-//! Messages with properties: read, written, and without them.
+//! Tests for reading, adding and removing message properties.
 
 use proptest::prelude::*;
 
@@ -60,7 +60,7 @@ fn properties_of_a_jms_message() {
     assert_eq!(properties_length(EBCDIC, &data), data.len() - 4);
     let (of, rest) = without_properties(EBCDIC, &data);
     assert_eq!((of, &rest[..]), (TEXT, &b"body"[..]));
-    // No copy.
+    // The data is not copied.
     assert_eq!(rest.as_ptr(), data[data.len() - 4..].as_ptr());
 }
 
@@ -97,7 +97,7 @@ fn several_headers_one_behind_the_other() {
     assert_eq!(properties_of(EBCDIC, &data).len(), 6);
     let first = written(EBCDIC, &chain[..1], b"").len();
     assert_eq!(properties_length(EBCDIC, &data), first);
-    // The one in the middle is left, and describes the data.
+    // Only the middle header remains, and it now describes the data.
     let (of, rest) = without_properties(EBCDIC, &data);
     assert_eq!((of, rest), (EBCDIC, written(EBCDIC, &[header(&[commands], TEXT)], b"body")));
     let chain = [header(&JMS, EBCDIC), header(&[own], TEXT)];
@@ -119,7 +119,8 @@ fn a_header_that_cannot_be_read_is_data() {
         let data = written(EBCDIC, &[header(&[folder], TEXT)], b"body");
         assert_eq!(without_properties(EBCDIC, &data), (EBCDIC, data.clone()), "{folder}");
     }
-    // Another format or byte order than is announced. In the code page the header's identifier decides.
+    // A header is not parsed if the declared format or byte order is incorrect. An incorrect code page is
+    // tolerated, because it is detected from the header's identifier.
     assert_eq!(properties_length(TEXT, &data), 0);
     assert_eq!(properties_length(Described { encoding: Encoding::LITTLE, ..EBCDIC }, &data), 0);
     assert_eq!(properties_length(Described { ccsid: Ccsid(870), ..EBCDIC }, &data), data.len());
@@ -216,7 +217,7 @@ proptest! {
     ) {
         let mut properties = Properties::default();
         for (name, value) in list {
-            // A short name may be a word of selectors.
+            // Ignore errors, because a generated name may be a selector keyword.
             _ = properties.set(&name, value);
         }
         let of = Described { ccsid: Ccsid(ccsid), ..TEXT };
