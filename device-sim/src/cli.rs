@@ -1,4 +1,5 @@
-//! The command line of `device-sim`: what its words are; what they do is in the parts.
+//! The command line of `device-sim`: argument definitions and dispatch. The submodules implement the
+//! commands.
 
 mod fleet;
 mod json;
@@ -77,11 +78,13 @@ struct DeviceArgs {
     /// The device's id
     #[arg(long, value_name = "D")]
     device: DeviceId,
-    /// Directory for the device's state; without it, the device behaves as if it had lost its store (see --help)
+    /// Directory for the device's state; without it, the device behaves as if it had lost its store (see
+    /// --help)
     #[arg(long, value_name = "DIR")]
     state: Option<PathBuf>,
-    /// File with the device's token, or with NAME TOKEN lines as written by `mqe-gateway devices enrol`; without it, the token
-    /// is read from MQE_DEVICE_TOKEN. KEY:TOKEN enrols the device with the gateway's enrolment key
+    /// File with the device's token, or with NAME TOKEN lines as written by `mqe-gateway devices enrol`;
+    /// without it, the token is read from MQE_DEVICE_TOKEN. KEY:TOKEN enrols the device with the gateway's
+    /// enrolment key
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
     /// Exit after this long without activity; until then the device reconnects automatically
@@ -92,7 +95,7 @@ struct DeviceArgs {
 }
 
 impl DeviceArgs {
-    /// How long to wait for the gateway. `--wait 0` must still leave time to connect.
+    /// Returns how long to wait for the gateway. `--wait 0` must still leave time to connect.
     fn patience(&self) -> Duration {
         if self.wait.is_zero() { Duration::from_secs(5) } else { self.wait }
     }
@@ -107,7 +110,8 @@ impl DeviceArgs {
     }
 }
 
-/// Runs the program that was called with these words. Standard output, standard error and the exit status are its own.
+/// Parses the process's arguments, runs the command and returns its exit status. Writes to standard output
+/// and standard error.
 pub(crate) fn main() -> ExitCode {
     let cli = match user_input::args::parse(Cli::command(), std::env::args_os())
         .and_then(|matches| Cli::from_arg_matches(&matches))
@@ -124,7 +128,7 @@ pub(crate) fn main() -> ExitCode {
         .with_env_filter(filter)
         .with_writer(|| stderr::Log)
         .with_ansi(std::io::stderr().is_terminal());
-    // A program that this is called from may have one already.
+    // A program that embeds this function may already have installed a subscriber.
     let _ = log.try_init();
     let status = run(cli.command);
     stderr::flush();
@@ -157,7 +161,7 @@ fn run(command: Command) -> ExitCode {
             }
         }
     });
-    // A read of standard input that nobody waits for any more must not hold the end up.
+    // A pending read of standard input must not delay the exit.
     runtime.shutdown_background();
     match outcome {
         Ok(status) => status,
@@ -168,7 +172,7 @@ fn run(command: Command) -> ExitCode {
     }
 }
 
-/// The causes, without those that the one before has said already.
+/// Formats an error with its causes, omitting those whose text is already included.
 fn explain(error: &anyhow::Error) -> String {
     let mut text = String::new();
     for cause in error.chain().map(ToString::to_string) {
@@ -181,7 +185,8 @@ fn explain(error: &anyhow::Error) -> String {
     text
 }
 
-/// `host:port`, or several separated by commas. One host at least must resolve: a lost machine's name may not.
+/// Parses `host:port`, or a comma-separated list of them. Only one host has to resolve, because the name of a
+/// failed node may not.
 fn address(text: &str) -> Result<String, String> {
     let addresses =
         text.split(',').map(|entry| host_and_port(entry.trim())).collect::<Result<Vec<_>, _>>()?;
@@ -195,14 +200,14 @@ fn host_and_port(text: &str) -> Result<String, String> {
     let (host, port) =
         user_input::value::host_and_port(text).filter(|(host, _)| !host.is_empty()).ok_or_else(form)?;
     let port = port.and_then(|port| port.parse::<u16>().ok()).filter(|port| *port != 0).ok_or_else(form)?;
-    // Another scheme would mean another protocol, or TLS.
+    // Reject other URL schemes, because they would imply another protocol or TLS.
     if text.contains("://") && !text.starts_with("tcp://") {
         return Err(form());
     }
     Ok(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
 }
 
-/// Seconds, or a duration with its unit.
+/// Parses a number of seconds, or a duration with a unit.
 fn seconds(text: &str) -> Result<Duration, String> {
     let number = text.parse().ok().and_then(|number| Duration::try_from_secs_f64(number).ok());
     number

@@ -1,11 +1,13 @@
-//! A fleet: many simulated devices and the MQ application at the other end, with a ledger of what must arrive.
+//! A fleet simulation: many devices, the MQ application at the other end, and a ledger of expected
+//! deliveries.
 //!
-//! The application puts to `QUEUE%DEVICE` at the gateway in units of work; the devices, some of them offline until all
-//! is put, some through cut connections, some crashing, take it, and put messages of their own to an MQ queue, which the
-//! application reads back. In the end the ledger says exactly what was lost, doubled or out of order. The service may
-//! be killed and started again meanwhile, and so may a fleet that has a state directory.
+//! The application puts to `QUEUE%DEVICE` at the gateway in units of work. The devices receive these messages
+//! and put their own to an MQ queue, which the application reads back. Some devices stay offline until
+//! everything has been put, some lose their connections, and some crash. At the end, the ledger reports
+//! exactly which messages were lost, duplicated or reordered. The gateway may be killed and restarted during
+//! a run, and so may a fleet that has a state directory.
 //!
-//! Nothing is printed here: [`run`] gives a [`Report`], [`Progress`] says how far it is.
+//! This module prints nothing. [`run`] returns a [`Report`], and [`Progress`] tracks a run in progress.
 
 mod application;
 mod books;
@@ -53,12 +55,14 @@ pub use units::UnitsError;
 
 use shared::Shared;
 
-/// The time between two samples is this part of the run so far, within bounds: short runs have detail, long ones stay small.
+/// The sample interval is the elapsed time divided by this number, within the bounds below. Short runs thus
+/// have detail, while the timelines of long runs stay small.
 const SAMPLE_PART: u32 = 200;
 const SAMPLE_EVERY_MIN: Duration = Duration::from_millis(50);
 const SAMPLE_EVERY_MAX: Duration = Duration::from_secs(10);
 
-/// Plays the fleet to its end. An error is one of the set-up or of MQ; what went wrong with messages is in the report.
+/// Runs the fleet to completion. Setup and MQ failures are returned as errors, while delivery problems appear
+/// in the report.
 pub async fn run(options: FleetOptions) -> anyhow::Result<Report> {
     let fleet = Fleet::open(options).await?;
     let report = fleet.play().await?;
@@ -66,16 +70,16 @@ pub async fn run(options: FleetOptions) -> anyhow::Result<Report> {
     Ok(report)
 }
 
-/// A fleet that is ready to be played.
+/// A fleet that is ready to run.
 #[derive(Debug)]
 pub struct Fleet {
     shared: Arc<Shared>,
-    /// What was done about the limit of open files, if anything had to be.
+    /// A note on how the open file limit was raised, or how it restricts the fleet, if either applies.
     pub descriptors: Option<String>,
 }
 
 impl Fleet {
-    /// Prepares a new run, or takes up the one that was left unfinished in the state directory.
+    /// Prepares a new run, or resumes the unfinished one in the state directory.
     pub async fn open(options: FleetOptions) -> anyhow::Result<Self> {
         Self::open_with(options, FleetTls::default()).await
     }
@@ -85,7 +89,7 @@ impl Fleet {
         Self::open_with_protocols(options, tls, FleetProtocols::default()).await
     }
 
-    /// Like [`Fleet::open_with`], for devices that speak MQTT or HTTP.
+    /// Like [`Fleet::open_with`], for devices that use MQTT or HTTP.
     pub async fn open_with_protocols(
         mut options: FleetOptions,
         tls: FleetTls,
@@ -102,30 +106,31 @@ impl Fleet {
         Ok(Self { shared, descriptors })
     }
 
-    /// The options in force: a run that is taken up keeps its seed.
+    /// Returns the effective options. A resumed run keeps its original seed.
     pub fn options(&self) -> &FleetOptions {
         &self.shared.options
     }
 
-    /// How often this run was taken up again.
+    /// Returns the number of times this run has been resumed.
     pub fn restarts(&self) -> u32 {
         self.shared.books().restarts
     }
 
-    /// See [`run`].
+    /// Runs the fleet to completion, like [`run`], but keeps its state until [`Fleet::close`] is called.
     pub async fn play(&self) -> anyhow::Result<Report> {
         let gave_up = play(&self.shared).await?;
         self.shared.sample()?;
         Ok(report::make(&self.shared, gave_up))
     }
 
-    /// How long devices took to get a session, from switching on or from losing the last one; failed attempts included. Covers
-    /// the connections of this process only.
+    /// Returns the time that devices took to establish a session after switching on or losing the previous
+    /// one, including failed attempts. Covers only the connections of this process.
     pub fn connect_latency(&self) -> Latency {
         report::latency(&self.shared.connect_times())
     }
 
-    /// Removes the state of the run, when its report is safe. One that gave up stays, to be taken up again.
+    /// Removes the run's state. Call this once the report has been saved. A run that timed out keeps its
+    /// state, so that it can be resumed.
     pub fn close(self, report: &Report) {
         if report.gave_up.is_none() {
             self.shared.finish();
@@ -133,11 +138,13 @@ impl Fleet {
     }
 }
 
-/// Runs all parts until all is done, or nothing moves any more. Why it gave up, if it did.
+/// Runs the devices and MQ applications until they finish or stop making progress. Returns the reason if the
+/// run was abandoned.
 async fn play(shared: &Arc<Shared>) -> anyhow::Result<Option<String>> {
     let mut parts: JoinSet<anyhow::Result<()>> = JoinSet::new();
     let options = &shared.options;
-    // On a thread of their own: else each of their round trips would wait behind thousands of busy devices.
+    // Run the applications on their own thread, or thousands of busy devices would delay each of their round
+    // trips.
     let (_playing, over) = tokio::sync::oneshot::channel::<()>();
     let applications = applications(Arc::clone(shared));
     parts.spawn_blocking(|| {
@@ -176,7 +183,7 @@ async fn play(shared: &Arc<Shared>) -> anyhow::Result<Option<String>> {
     }
 }
 
-/// The MQ applications that put and get.
+/// Runs the MQ applications that put and get.
 async fn applications(shared: Arc<Shared>) -> anyhow::Result<()> {
     let workers = |is_wanted: bool| 0..if is_wanted { shared.options.mq_connections } else { 0 };
     let direction = shared.options.direction;

@@ -1,12 +1,14 @@
-//! Simulated devices for the gateway: one by hand, or a fleet with a ledger.
+//! Simulated devices for the gateway: a single manually driven device, or a fleet whose deliveries are
+//! verified by a ledger.
 //!
-//! - [`device`]: the device library, meant for real devices too: a durable outbox, what is not confirmed yet, and a
-//!   connection that comes back by itself.
-//! - [`fleet`]: many devices and the MQ application at the other end, and the proof of what arrived.
-//! - [`proxy`]: cuts connections at any byte, and makes their other faults.
-//! - [`main`]: the program `device-sim`. Only this prints and ends with a status.
+//! - [`device`]: the device library, also meant for real devices. It has a durable outbox, tracks unconfirmed
+//!   messages and reconnects automatically.
+//! - [`fleet`]: simulates many devices and the MQ application at the other end, and verifies what was
+//!   delivered.
+//! - [`proxy`]: injects network faults, such as closing a connection at any byte.
+//! - [`main`]: the `device-sim` program. No other part prints output or sets an exit status.
 //!
-//! The protocol is [`mqe`]'s, and what happens at the gateway is the gateway's.
+//! The device protocol is implemented in [`mqe`]. This crate contains no gateway logic.
 
 mod cli;
 pub mod fleet;
@@ -16,7 +18,7 @@ use std::process::ExitCode;
 
 pub use mqe_device as device;
 
-/// The program `device-sim`, with the process's own arguments.
+/// Runs the `device-sim` program with the process's arguments.
 pub fn main() -> ExitCode {
     cli::main()
 }

@@ -1,7 +1,8 @@
-//! A proxy in front of the gateway that cuts connections at a chosen byte, in either direction, also between the last
-//! byte of a request and the first of its answer; or stalls them, reads them slowly, or repeats their confirms.
+//! A fault-injecting proxy in front of the gateway. It can close a connection at a chosen byte in either
+//! direction, or between the last byte of a request and the first of its response. It can also stall a
+//! connection, read it slowly or repeat its confirms.
 //!
-//! Which cut a connection gets follows from the seed and the connection's number alone.
+//! The point at which a connection is closed depends only on the seed and the connection's number.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -18,31 +19,32 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time;
 
-/// Bytes passed on at once.
+/// The maximum number of bytes forwarded at once.
 const CHUNK: usize = 16 * 1024;
-/// When a connection cannot be accepted.
+/// The delay after a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
-/// Connections that may wait to be accepted.
+/// The maximum number of connections waiting to be accepted.
 const BACKLOG: u32 = 4096;
-/// A slow reader takes so many bytes and then pauses: 10 KiB a second.
+/// The number of bytes that a slow reader reads between pauses, which gives 10 KiB per second.
 const SLOW_BYTES: usize = 512;
 const SLOW_PAUSE: Duration = Duration::from_millis(50);
 
-/// What is wrong with a connection.
+/// The fault to inject into a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// It is cut.
+    /// The connection is closed.
     Cut(Cut),
-    /// Nothing moves for a while, and neither end is told. Then it goes on, even if one end has left meanwhile.
+    /// Forwarding pauses without notifying either end. It then resumes, even if one end has disconnected in
+    /// the meantime.
     Stall {
-        /// After so many bytes, of both directions together.
+        /// The number of bytes before the stall, in both directions together.
         at: u64,
-        /// For so long.
+        /// The duration of the stall.
         time: Duration,
     },
-    /// What the gateway sends is read slowly, through a small buffer.
+    /// The gateway's output is read slowly, through a small buffer.
     Slow,
-    /// Every CONFIRM comes twice, and once more behind the next one.
+    /// Every CONFIRM is sent twice, and a third time after the next CONFIRM.
     Reconfirm,
 }
 
@@ -52,35 +54,36 @@ impl From<Cut> for Fault {
     }
 }
 
-/// How often each fault has struck.
+/// The number of times each fault was injected.
 #[derive(Debug, Default)]
 pub struct Struck {
-    /// Connections that were cut.
+    /// The number of connections that the proxy closed.
     pub cuts: AtomicU64,
-    /// Connections that were stalled.
+    /// The number of stalled connections.
     pub stalls: AtomicU64,
-    /// Connections that were read slowly.
+    /// The number of connections that were read slowly.
     pub slow: AtomicU64,
-    /// Confirms that were repeated.
+    /// The number of repeated confirms.
     pub confirms: AtomicU64,
 }
 
-/// When a connection is cut.
+/// The point at which the proxy closes a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cut {
-    /// Never.
+    /// The proxy does not close the connection.
     Never,
-    /// When so many bytes have gone to the gateway: the next one is lost.
+    /// After forwarding this many bytes to the gateway. The next byte is lost.
     Up(u64),
-    /// When so many bytes have come from the gateway: the next one is lost.
+    /// After forwarding this many bytes from the gateway. The next byte is lost.
     Down(u64),
-    /// When so many bytes have gone to the gateway and it says something after that: what it says is lost. So a
-    /// request arrives and is done, and its answer does not come.
+    /// On the gateway's first output after it has received this many bytes. That output is lost, so a request
+    /// is processed but its response never arrives.
     Answer(u64),
 }
 
 impl Cut {
-    /// The cut of a connection: all kinds, short connections more often than long ones.
+    /// Chooses a connection's [`Cut`] from the seed. All kinds occur, and early ones are more frequent than
+    /// late ones.
     pub fn of_seed(seed: u64, connection: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed ^ connection.wrapping_mul(0x9E37_79B9_7F4A_7C15));
         let bytes_max = 1_u64 << random.random_range(0..18);
@@ -102,8 +105,8 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Listens on a port of its own, and passes on to `gateway`, each connection with the fault that `plan` gives it.
-    /// Several addresses, separated by commas, are used in turn.
+    /// Listens on an ephemeral port and forwards to `gateway`. `plan` chooses the fault for each connection
+    /// number. If `gateway` is a comma-separated list, the addresses are used in round-robin order.
     pub async fn start<F: Into<Fault>>(
         gateway: String,
         plan: impl Fn(u64) -> F + Send + 'static,
@@ -118,17 +121,17 @@ impl Proxy {
         Ok(Self { address, struck, task })
     }
 
-    /// What it has done.
+    /// Returns the counters of injected faults.
     pub fn struck(&self) -> Arc<Struck> {
         Arc::clone(&self.struck)
     }
 
-    /// Where devices connect.
+    /// Returns the address that devices connect to.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Connections that were cut.
+    /// Returns the number of connections that the proxy closed.
     pub fn cuts(&self) -> u64 {
         self.struck.cuts.load(Ordering::Relaxed)
     }
@@ -140,7 +143,7 @@ impl Drop for Proxy {
     }
 }
 
-/// Returns an entry of `host:port,host:port`, counting round and round.
+/// Returns the entry at `index` of a list such as `host:port,host:port`, wrapping around at the end.
 pub(crate) fn nth_address(list: &str, index: usize) -> &str {
     list.split(',').nth(index % list.split(',').count()).unwrap_or(list).trim()
 }
@@ -151,7 +154,8 @@ async fn accept(listener: TcpListener, gateway: String, plan: impl Fn(u64) -> Fa
     loop {
         tokio::select! {
             accepted = listener.accept() => {
-                // Out of descriptors, or gone before it was taken: the device comes again.
+                // The process is out of descriptors, or the client disconnected before the accept. The device
+                // will reconnect.
                 let Ok((device, _)) = accepted else {
                     time::sleep(ACCEPT_PAUSE).await;
                     continue;
@@ -171,8 +175,8 @@ async fn accept(listener: TcpListener, gateway: String, plan: impl Fn(u64) -> Fa
     }
 }
 
-/// Passes on until one side ends or the cut comes. Whether it came. Both sockets end with it, and what was passed on
-/// before is delivered.
+/// Forwards data until one side closes or the [`Cut`] is reached, and returns whether it was reached. Both
+/// sockets are then closed, and data already forwarded is still delivered.
 async fn pass(
     mut device: TcpStream,
     mut gateway: TcpStream,
@@ -182,7 +186,7 @@ async fn pass(
     let cut = if let Fault::Cut(cut) = fault { cut } else { Cut::Never };
     let mut repeater = (fault == Fault::Reconfirm).then(Repeater::new);
     if fault == Fault::Slow {
-        // Else the kernel would read in its place, and the gateway would notice nothing.
+        // Shrink the buffer, or the kernel would absorb the data and the gateway would see no backpressure.
         socket2::SockRef::from(&gateway).set_recv_buffer_size(CHUNK)?;
         struck.slow.fetch_add(1, Ordering::Relaxed);
     }
@@ -214,7 +218,8 @@ async fn pass(
         if matches!(cut, Cut::Up(_)) && up_left == 0 || matches!(cut, Cut::Down(_)) && down_left == 0 {
             return Ok(true);
         }
-        // While one side takes nothing, nothing is read from the other: the two ends of the protocol always read.
+        // While a write to one side blocks, nothing is read from the other. This cannot deadlock, because
+        // both ends of the protocol always read.
         tokio::select! {
             read = device.read(&mut up[..up_left]) => match read? {
                 0 => return Ok(false),
@@ -242,7 +247,7 @@ async fn pass(
     }
 }
 
-/// Finds the confirms in what a device sends.
+/// Repeats the CONFIRM frames in a device's output.
 struct Repeater {
     splitter: Splitter,
     last: Vec<u8>,
@@ -253,7 +258,7 @@ impl Repeater {
         Self { splitter: Splitter::new(u32::MAX as usize), last: Vec::new() }
     }
 
-    /// The frames that are whole with these bytes, and the repeats.
+    /// Returns the frames that `bytes` completes, with the repeated confirms inserted.
     fn pass(&mut self, bytes: &[u8], struck: &Struck) -> Vec<u8> {
         let mut out = Vec::new();
         self.splitter.extend(bytes);
@@ -280,7 +285,8 @@ fn left(at: u64, passed: u64) -> usize {
 mod tests {
     use super::*;
 
-    /// What each side got of 10 bytes from the device and, when they have all come, 10 bytes from the gateway.
+    /// Sends 10 bytes to the gateway, which responds with 10 bytes once it has them all. Returns the bytes
+    /// received by the gateway and by the device.
     async fn exchange(cut: impl Into<Fault> + Copy + Send + 'static) -> (usize, usize) {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let proxy = Proxy::start(listener.local_addr().unwrap().to_string(), move |_| cut).await.unwrap();
@@ -319,9 +325,9 @@ mod tests {
             assert_eq!(exchange(Cut::Up(at as u64)).await, (at, 0), "up {at}");
             assert_eq!(exchange(Cut::Down(at as u64)).await, (if at == 0 { 0 } else { 10 }, at), "down {at}");
         }
-        // All of the request, nothing of the answer.
+        // The whole request arrives, but none of the response.
         assert_eq!(exchange(Cut::Answer(10)).await, (10, 0));
-        // The answer that came was not after so many bytes.
+        // The request is shorter than the threshold, so the response arrives.
         assert_eq!(exchange(Cut::Answer(11)).await, (10, 10));
     }
 

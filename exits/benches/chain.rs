@@ -1,10 +1,11 @@
-//! What the chain costs: messages per second through `destination-rewrite` in batches of 50, beside calling its rule
-//! directly on a copy of the same bytes. `cargo bench -p mqe-exits`.
+//! Measures the chain's overhead: messages per second through `destination-rewrite` in batches of 50,
+//! compared with calling its rule directly on a copy of the same bytes. Run with `cargo bench -p mqe-exits`.
 //!
-//! What it prints, and does not assert:
-//! - what threads, guards, limits, kept originals and statistics add for each message;
-//! - what a chain of five shipped exits costs beside one of none, in turns, the median of nine;
-//! - the flow through an exit that waits 5 ms for each message, beside K / 5 ms of K instances. The order is asserted.
+//! The benchmark prints these results, but does not assert them:
+//! - the cost per message of threads, guards, limits, retained originals and statistics;
+//! - the cost of five shipped exits compared with an empty chain, as the median of nine alternating samples;
+//! - the throughput of an exit that sleeps 5 ms per message, compared with the ideal K / 5 ms for K
+//!   instances. Only the message order is asserted.
 
 use std::hint::black_box;
 use std::num::NonZeroUsize;
@@ -24,7 +25,7 @@ const TURNS: usize = 9;
 const TURN: Duration = Duration::from_millis(300);
 const WAITS: Duration = Duration::from_millis(5);
 
-/// Quick ones as a fleet would have them.
+/// Five fast exits that are typical for a fleet.
 const FIVE: [(&str, &str); 5] = [
     ("destination-rewrite", ""),
     ("access-list", "allow_devices=DEV* deny_queues=ADMIN*|SYSTEM*"),
@@ -56,7 +57,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     runtime.block_on(one_that_waits(&batch, names))
 }
 
-/// In turns, so that whatever else the machine does meets both.
+/// Compares an empty chain with five exits. The samples alternate, so that background load affects both
+/// equally.
 async fn none_and_five(
     batch: &[ExitMessage],
     names: [QMgrName; 1],
@@ -79,7 +81,7 @@ async fn none_and_five(
     Ok(())
 }
 
-/// Microseconds for a message.
+/// Runs batches for one sample period, and returns the microseconds per message.
 async fn turn(chain: &Chain, batch: &[ExitMessage]) -> f64 {
     let (start, mut messages) = (Instant::now(), 0_u32);
     while start.elapsed() < TURN {
@@ -99,7 +101,7 @@ struct Waits;
 #[async_trait]
 impl ReceiveExit for Waits {
     async fn receive(&self, _: &mut ExitContext, _: &mut ExitMessage) -> Result<ExitResponse, ExitError> {
-        // Not tokio's: that rounds 5 ms up to 6.
+        // Do not use tokio's sleep, which rounds 5 ms up to 6.
         std::thread::sleep(WAITS);
         Ok(ExitResponse::Ok)
     }
@@ -173,7 +175,7 @@ async fn run(chain: &Chain, batch: &[ExitMessage]) {
     black_box(verdicts);
 }
 
-/// Messages per second of something that does a batch, over a round; a tenth of it warms up.
+/// Returns the messages per second of `batch` over one round, after a warm-up of a tenth of a round.
 fn rate(mut batch: impl FnMut()) -> f64 {
     let mut during = |time: Duration| {
         let start = Instant::now();

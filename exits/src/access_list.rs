@@ -7,8 +7,8 @@ use crate::{DataOptions, Direction, ExitContext, ExitError, ExitMessage, ExitRes
 
 /// `access-list`: restricts who may send to whom.
 ///
-/// Each option is a list of names separated by `|`. In a name, `*` matches any characters. An entry that no name can match is
-/// an error.
+/// Each option is a list of names separated by `|`. In a name, `*` matches any characters. An entry that no
+/// name can match is an error.
 ///
 /// | Option | Checks |
 /// |---|---|
@@ -16,8 +16,9 @@ use crate::{DataOptions, Direction, ExitContext, ExitError, ExitMessage, ExitRes
 /// | `allow_devices`, `deny_devices` | RemoteQMgrName; for a device's put, the sending device |
 /// | `allow_users`, `deny_users` | UserIdentifier in the message's own descriptor |
 ///
-/// A name is refused if it is on a `deny` list, or if an `allow` list exists and does not contain it. Refused messages are
-/// undelivered with reason 2035 (MQRC_NOT_AUTHORIZED). The user is the sender as reported by the queue manager.
+/// A name is refused if it is on a `deny` list, or if an `allow` list exists and does not contain it. Refused
+/// messages are undelivered with reason 2035 (MQRC_NOT_AUTHORIZED). The user is the sender as reported by the
+/// queue manager.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccessList {
     queues: Lists,
@@ -44,7 +45,7 @@ impl AccessList {
         };
         let list = Self {
             queues: lists("queues", name_pattern)?,
-            // As in a device id.
+            // Device ids may use `-` or `:` where the MQ name has `_`.
             devices: lists("devices", |pattern| name_pattern(&pattern.replace(['-', ':'], "_")))?,
             users: lists("users", user_pattern)?,
         };
@@ -67,7 +68,7 @@ impl Lists {
     }
 }
 
-/// Checks a pattern for the names of queues, queue managers or devices.
+/// Validates a pattern for queue, queue manager or device names.
 pub(crate) fn name_pattern(pattern: &str) -> Result<String, &'static str> {
     let fixed = pattern.replace('*', "");
     let fits = !pattern.is_empty() && fixed.len() <= 48 && fixed.bytes().all(mq_wire::is_name_byte);
@@ -75,7 +76,7 @@ pub(crate) fn name_pattern(pattern: &str) -> Result<String, &'static str> {
         .ok_or("names have 1 to 48 of A-Z a-z 0-9 . / _ %, and only * is a wildcard")
 }
 
-/// An empty pattern matches messages without a user.
+/// Validates a pattern for user ids. An empty pattern matches messages without a user.
 fn user_pattern(pattern: &str) -> Result<String, &'static str> {
     let fits = pattern.replace('*', "").len() <= 12
         && !pattern.starts_with('\'')
@@ -84,7 +85,7 @@ fn user_pattern(pattern: &str) -> Result<String, &'static str> {
         .ok_or("a message's user has at most 12 ASCII characters, and only * is a wildcard")
 }
 
-/// Whether a name fits a pattern in which `*` stands for any characters.
+/// Returns whether `name` matches `pattern`, in which `*` matches any characters.
 pub(crate) fn matches(pattern: &str, name: &str) -> bool {
     let pattern =
         wildcard::WildcardBuilder::new(pattern.as_bytes()).without_escape().without_one_metasymbol().build();

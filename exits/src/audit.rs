@@ -14,8 +14,8 @@ use crate::{DataOptions, Direction, ExitContext, ExitError, ExitMessage, ExitRes
 
 /// `audit`: writes one line of JSON per message, recording who sent what to whom.
 ///
-/// The exit never changes or refuses a message. If a line cannot be written, the exit fails and `on_failure` applies; `pass`
-/// keeps messages flowing.
+/// The exit never changes or refuses a message. If a line cannot be written, the exit fails and `on_failure`
+/// applies; `pass` keeps messages flowing.
 ///
 /// | Option | Values |
 /// |---|---|
@@ -24,9 +24,9 @@ use crate::{DataOptions, Direction, ExitContext, ExitError, ExitMessage, ExitRes
 ///
 /// Reloading the exits reopens the file, which supports external log rotation.
 ///
-/// A line has `time_ms`, `direction`, `source`, `queue`, `queue_manager`, `message_id`, `correlation_id`, `user`, `put_time`,
-/// `persistent`, `priority`, `format` and `bytes`. Message data is never written. A message that is processed twice after a
-/// crash produces two lines.
+/// A line has `time_ms`, `direction`, `source`, `queue`, `queue_manager`, `message_id`, `correlation_id`,
+/// `user`, `put_time`, `persistent`, `priority`, `format` and `bytes`. Message data is never written. A
+/// message that is processed twice after a crash produces two lines.
 #[derive(Debug)]
 pub struct Audit {
     file: Option<PathBuf>,
@@ -54,7 +54,7 @@ impl Audit {
         Ok(Self { file, max_bytes, open: Mutex::default() })
     }
 
-    /// Writes a line with one call, so that lines of others who append stay whole.
+    /// Writes a line in a single call, so that it does not interleave with lines from other appenders.
     fn write(&self, line: &str) -> std::io::Result<()> {
         let Some(path) = &self.file else {
             tracing::info!(target: "audit", "{}", line.trim_end());
@@ -68,12 +68,13 @@ impl Audit {
         if open.bytes > 0 && open.bytes + line.len() as u64 > self.max_bytes {
             let mut older = path.clone().into_os_string();
             older.push(".1");
-            // Where it cannot be renamed no line is written: the bound holds, and each message says why.
+            // If the rename fails, write nothing. The size limit still holds, and every message fails with
+            // this error.
             std::fs::rename(path, older)?;
             open = Open::at(path)?;
         }
         if let Err(error) = open.file.write_all(line.as_bytes()) {
-            // The half of a line would run into the next one.
+            // Remove the partial line, or the next line would be joined to it.
             open.file.set_len(open.bytes)?;
             return Err(error);
         }
@@ -94,9 +95,9 @@ impl Open {
 #[async_trait]
 impl ReceiveExit for Audit {
     async fn init(&self, _: &crate::InitContext) -> Result<(), ExitError> {
-        // Somebody may have renamed the file, and then said `exits reload`.
+        // Reopen the file, because an operator may have renamed it before running `exits reload`.
         *self.open.lock().unwrap_or_else(PoisonError::into_inner) = None;
-        // A place that cannot be written is found at the start, not with the first message.
+        // Detect an unwritable path at startup instead of on the first message.
         match &self.file {
             Some(path) => Open::at(path)
                 .map(drop)
@@ -178,7 +179,7 @@ mod tests {
     async fn the_bound_holds_where_the_older_file_cannot_be_replaced() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("audit.jsonl");
-        // A file cannot take the place of a folder that has something in it.
+        // A rename cannot replace a non-empty directory with a file.
         std::fs::create_dir_all(folder.path().join("audit.jsonl.1/x")).unwrap();
         let exit = Audit::from_data(&format!("file={} max_bytes=4096", file.display())).unwrap();
         let mut harness = Harness::new(exit);

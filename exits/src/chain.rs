@@ -2,12 +2,13 @@
 //!
 //! ```text
 //!  run(batch) --slices--> pool: queue --> instance (thread + runtime): exit 1, exit 2, ... for each message
-//!      ^                                     |  late: abandoned and replaced (pool.rs)
+//!      ^                                     |  hung: abandoned and replaced (pool.rs)
 //!      '------ verdicts, put back in order <-'
 //! ```
 //!
-//! `guard` contains the panics and timeouts of one call, `job` tracks a slice of a batch, `instance` is a worker thread,
-//! `pool` queues work and replaces hung instances, and `stats` counts calls. The gateway handles undelivered messages.
+//! `guard` catches the panics and timeouts of one call, `job` tracks a slice of a batch, `instance` is a
+//! worker thread, `pool` queues work and replaces hung instances, and `stats` counts calls. The gateway
+//! handles undelivered messages.
 
 mod guard;
 mod instance;
@@ -49,13 +50,13 @@ pub enum Verdict {
     },
     /// An exit closed the channel. This message and all later ones stay at their source.
     CloseChannel {
-        /// Names the exit.
+        /// An explanation that names the exit.
         why: String,
     },
-    /// Exits are not returning, or an exit with `on_failure = "stop"` failed. This message and all later ones stay at their
-    /// source.
+    /// Exits are not returning, or an exit with `on_failure = "stop"` failed. This message and all later ones
+    /// stay at their source.
     Stopped {
-        /// What happened.
+        /// The cause of the stop.
         why: String,
     },
 }
@@ -63,9 +64,10 @@ pub enum Verdict {
 /// A running chain of exits.
 #[derive(Debug)]
 pub struct Chain {
-    /// Those in force.
+    /// The pool that runs the current exits. A reload replaces it.
     pool: Mutex<Arc<Pool>>,
-    /// Read by each batch, written by a reload: a batch is run by the exits with which it began.
+    /// Each batch holds a read lock and a reload takes the write lock, so that a batch finishes with the
+    /// exits it started with.
     gate: RwLock<()>,
 }
 
@@ -79,7 +81,7 @@ pub struct ChainBuilder<'a> {
     place: Place,
 }
 
-/// Where instances run.
+/// Whether instances run on dedicated threads or as tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Place {
     Threads,
@@ -87,7 +89,7 @@ pub(crate) enum Place {
 }
 
 impl Place {
-    /// The clock by which instances are late: tasks have that of their runtime, which a simulation moves.
+    /// Returns the current time for timeouts. Tasks use their runtime's clock, which a simulation controls.
     fn now(self) -> Instant {
         match self {
             Self::Threads => Instant::now(),
@@ -96,7 +98,7 @@ impl Place {
     }
 }
 
-/// An exit as the chain knows it.
+/// An exit's configuration and constructor.
 #[derive(Clone)]
 pub(crate) struct ExitPlan {
     config: ExitConfig,
@@ -109,13 +111,14 @@ impl<'a> ChainBuilder<'a> {
         Self { gateway_names: names.into_iter().collect(), ..self }
     }
 
-    /// Sets the number of parallel instances. The default is the number of cores, or one if an exit is serial.
+    /// Sets the number of parallel instances. The default is the number of cores, or one if an exit is
+    /// serial.
     pub fn instances(self, instances: Option<NonZeroUsize>) -> Self {
         Self { instances, ..self }
     }
 
-    /// Runs the instances as tasks on the current runtime instead of on their own threads. An exit that blocks then stalls
-    /// that runtime. Intended for deterministic simulations.
+    /// Runs the instances as tasks on the current runtime instead of on their own threads. An exit that
+    /// blocks then stalls that runtime. Intended for deterministic simulations.
     pub fn as_tasks(self) -> Self {
         Self { place: Place::Tasks, ..self }
     }
@@ -132,7 +135,8 @@ impl<'a> ChainBuilder<'a> {
         }
         let cores = thread::available_parallelism().map_or(1, NonZeroUsize::get);
         let instances = self.instances.map_or(cores, NonZeroUsize::get);
-        // The chain comes first: when a start fails, dropping it ends what has started.
+        // Create the chain first, so that if startup fails, dropping the chain shuts down the exits that did
+        // start.
         let pool = Arc::new(Pool::new(exits, self.gateway_names.into(), cores, self.place));
         let chain = Chain { pool: Mutex::new(Arc::clone(&pool)), gate: RwLock::default() };
         pool.start(instances).await?;
@@ -158,11 +162,12 @@ impl Chain {
 
     /// Runs the exits on a batch and returns one verdict per message, in the same order.
     ///
-    /// After the first [`Verdict::CloseChannel`] or [`Verdict::Stopped`], all remaining verdicts are of these kinds. Exits may
-    /// already have seen those messages, and will see them again.
+    /// After the first [`Verdict::CloseChannel`] or [`Verdict::Stopped`], all remaining verdicts are of these
+    /// kinds. Exits may already have seen those messages, and will see them again.
     ///
-    /// Batches from different sources may run concurrently. Each source preserves its order by waiting for the verdicts before
-    /// it submits its next batch. If the future is dropped, exits finish their current message and skip the rest.
+    /// Batches from different sources may run concurrently. Each source preserves its order by waiting for
+    /// the verdicts before it submits its next batch. If the future is dropped, exits finish their current
+    /// message and skip the rest.
     ///
     /// Requires a tokio runtime with the time driver enabled.
     pub async fn run(&self, batch: Vec<ExitMessage>) -> Vec<Verdict> {
@@ -182,8 +187,9 @@ impl Chain {
         verdicts
     }
 
-    /// Returns the verdict for a message whose origin is a [`crate::Origin::dry_run`]. The message runs through temporary
-    /// instances, so the statistics, user areas and message numbers of the running ones do not change.
+    /// Returns the verdict for a message whose origin is a [`crate::Origin::dry_run`]. The message runs
+    /// through temporary instances, so the statistics, user areas and message numbers of the running ones do
+    /// not change.
     pub async fn dry_run(&self, message: ExitMessage) -> Result<Verdict, ExitError> {
         let pool = Arc::new(self.pool().anew());
         let chain = Self { pool: Mutex::new(Arc::clone(&pool)), gate: RwLock::default() };
@@ -198,22 +204,23 @@ impl Chain {
         self.pool().status()
     }
 
-    /// Switches to the exits of another started chain. Running batches finish with the old exits, and later batches use the
-    /// new ones. The old exits then shut down, each within its limit. This also revives a chain that has stopped.
+    /// Switches to the exits of another started chain. Running batches finish with the old exits, and later
+    /// batches use the new ones. The old exits then shut down, each within its limit. This also revives a
+    /// chain that has stopped.
     pub async fn reload(&self, other: Self) {
         let new = other.pool();
         let old = {
             let _alone = self.gate.write().await;
             std::mem::replace(&mut *locked(&self.pool), Arc::clone(&new))
         };
-        // The other one would end them when it is dropped.
+        // Swap the old pool into `other`, because dropping `other` closes the pool that it holds.
         *locked(&other.pool) = Arc::clone(&old);
         old.close();
         old.ended().await;
     }
 
-    /// Shuts down all exits and waits for them, each within its limit. Running batches finish with [`Verdict::Stopped`].
-    /// Dropping a chain instead shuts its exits down in the background.
+    /// Shuts down all exits and waits for them, each within its limit. Running batches finish with
+    /// [`Verdict::Stopped`]. Dropping a chain instead shuts its exits down in the background.
     pub async fn term(self) {
         let pool = self.pool();
         pool.close();
@@ -231,7 +238,8 @@ impl Drop for Chain {
     }
 }
 
-/// Slices run side by side, so messages behind one that stopped the channel may have passed: they stay too.
+/// Replaces every verdict after the first stop with that stop. Slices run concurrently, so later messages may
+/// have passed, but they must also stay at their source.
 fn end_at_first_stop(verdicts: &mut [Verdict]) {
     let is_stop =
         |verdict: &Verdict| matches!(verdict, Verdict::CloseChannel { .. } | Verdict::Stopped { .. });

@@ -8,8 +8,8 @@
 //! | MREXIT | [`RetryExit`] | a message that its queue has refused |
 //! | CHADEXIT | [`AutoDefinitionExit`] | a channel that is about to be defined for a caller |
 //!
-//! [`ExitHost`] starts the exits for one channel instance, and [`ChannelExits`] calls them. The gateway owns the sockets and
-//! acts on each exit's response.
+//! [`ExitHost`] starts the exits for one channel instance, and [`ChannelExits`] calls them. The gateway owns
+//! the sockets and acts on each exit's response.
 
 mod allow_partners;
 mod auto_definition;
@@ -41,14 +41,15 @@ pub use retry::{FailedPut, RetryExit, RetryResponse};
 pub use security::{SECURITY_BYTES_MAX, SecurityExit, SecurityResponse};
 pub use segment::{EXIT_SPACE_MAX, SegmentExit, SegmentResponse};
 
-/// The startup and shutdown hooks of every channel exit. Most exits need neither: `impl ChannelExit for Mine {}`.
+/// The startup and shutdown hooks of every channel exit. Most exits need neither:
+/// `impl ChannelExit for Mine {}`.
 ///
-/// Each channel instance has a separate object for each position in which the exit is named, so the object's fields serve as
-/// MQ's ExitUserArea. The exits of an instance are called one at a time, on a thread with its own tokio runtime, and may await
-/// or block.
+/// Each channel instance has a separate object for each position in which the exit is named, so the object's
+/// fields serve as MQ's ExitUserArea. The exits of an instance are called one at a time, on a thread with its
+/// own tokio runtime, and may await or block.
 ///
-/// An error, a panic, or a call that exceeds `[queue_manager] channel_exit_limit_ms` ends the channel. No persistent message
-/// is lost, because the sender retries.
+/// An error, a panic, or a call that exceeds `[queue_manager] channel_exit_limit_ms` ends the channel. No
+/// persistent message is lost, because the sender retries.
 #[async_trait]
 pub trait ChannelExit: Send + 'static {
     /// Called before any other method (MQXR_INIT). An error prevents the channel from starting.
@@ -65,7 +66,8 @@ pub trait ChannelExit: Send + 'static {
 pub struct ChannelContext {
     /// The channel's name.
     pub name: ChannelName,
-    /// The queue manager name that the partner reports. Blank for a client, and during `init` at the calling end.
+    /// The queue manager name that the partner reports. Blank for a client, and during `init` at the calling
+    /// end.
     pub partner: QMgrName,
     /// The partner's address.
     pub address: IpAddr,
@@ -106,15 +108,15 @@ impl fmt::Display for ExitPoint {
 /// An exit as named in a channel definition.
 #[derive(Clone, PartialEq, Eq)]
 pub struct NamedExit {
-    /// The attribute that names it.
+    /// The attribute that names the exit.
     pub point: ExitPoint,
-    /// The name under which it is registered.
+    /// The name under which the exit is registered.
     pub name: String,
-    /// Its SCYDATA, MSGDATA, SENDDATA, RCVDATA or MRDATA.
+    /// The exit's data string: SCYDATA, MSGDATA, SENDDATA, RCVDATA or MRDATA.
     pub data: String,
 }
 
-/// Leaves out the data, which may hold a secret.
+/// Omits the data, which may contain a secret.
 impl fmt::Debug for NamedExit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("NamedExit")
@@ -133,7 +135,7 @@ impl fmt::Display for NamedExit {
 /// The reason why an exit ended its channel.
 #[derive(Debug, thiserror::Error)]
 pub enum EndedByExit {
-    /// An exit requested it.
+    /// An exit asked to close the channel.
     #[error("AMQ9536: {exit} ended the channel: {why}")]
     Closed {
         /// The exit.

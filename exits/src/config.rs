@@ -1,4 +1,4 @@
-//! How an exit is configured: one `[[exit]]` table. Which kinds there are is the registry's.
+//! The configuration of an exit: one `[[exit]]` table. The registry defines the available kinds.
 
 use std::time::Duration;
 
@@ -33,12 +33,12 @@ pub struct ExitConfig {
     /// The maximum size of a returned message in bytes, including headers. Default: 104857600, MQ's maximum.
     #[serde(default = "default_message_bytes_max")]
     pub message_bytes_max: usize,
-    /// What happens to a message when the exit fails. Default: `dead-letter`.
+    /// The action to take on a message when the exit fails. Default: `dead-letter`.
     #[serde(default)]
     pub on_failure: OnFailure,
 }
 
-/// Leaves out the data, which may hold a secret.
+/// Omits the data, which may contain a secret.
 impl std::fmt::Debug for ExitConfig {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ExitConfig")
@@ -52,7 +52,8 @@ impl std::fmt::Debug for ExitConfig {
     }
 }
 
-/// What happens to a message when an exit panics, times out, or returns an error or an oversized message.
+/// The action to take on a message when an exit panics, times out, or returns an error or an oversized
+/// message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum OnFailure {

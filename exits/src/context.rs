@@ -1,4 +1,4 @@
-//! What an exit is told besides the message: MQ's MQCXP and MQCD, as far as a message exit needs them.
+//! The contexts passed to an exit: the parts of MQ's MQCXP and MQCD that a message exit needs.
 
 use std::any::Any;
 use std::fmt;
@@ -11,11 +11,13 @@ use mq_wire::QMgrName;
 pub enum Direction {
     /// From a transmission queue: to a device, or over a message channel.
     FromMq,
-    /// From a device to an MQ queue or another device. The gateway builds a transmission header for the exits.
+    /// From a device to an MQ queue or another device. The gateway builds a transmission header for the
+    /// exits.
     FromDevice,
 }
 
-/// Where a message came from. One value per source or connection is cheaply cloned for each message.
+/// The origin of a message. Each source or connection has one value, which is cheaply cloned for each
+/// message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Origin {
     source: Arc<str>,
@@ -55,7 +57,7 @@ pub struct InitContext {
     pub(crate) gateway_names: Arc<[QMgrName]>,
 }
 
-/// Leaves out the data, which may hold a secret.
+/// Omits the data, which may contain a secret.
 impl fmt::Debug for InitContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("InitContext")
@@ -120,7 +122,7 @@ impl ExitContext {
         Self { init, origin, message_number: 0, user_area: ExitUserArea::default() }
     }
 
-    /// For the next message.
+    /// Prepares the context for the next message.
     pub(crate) fn begin(&mut self, origin: &Origin, message_number: u64) {
         if self.origin != *origin {
             self.origin = origin.clone();

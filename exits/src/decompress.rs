@@ -16,8 +16,8 @@ use crate::{DataOptions, ExitContext, ExitError, ExitMessage, ExitResponse, Rece
 /// | `max` | The maximum decompressed size in bytes: 1 to 104857600, default 4194304 (the limit for a device) |
 /// | `other` | For data that is not in this format: `pass` (unchanged; the default) or `fail` (undelivered with 2110) |
 ///
-/// If the message has an MQRFH2 with properties, the data after it is decompressed and the properties are kept. A message that
-/// exceeds `max` is undelivered with 2030; decompression stops at that limit.
+/// If the message has an MQRFH2 with properties, the data after it is decompressed and the properties are
+/// kept. A message that exceeds `max` is undelivered with 2030; decompression stops at that limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decompress {
     format: Format,
@@ -49,7 +49,8 @@ impl Decompress {
         Ok(exit)
     }
 
-    /// The unpacked data; one byte more than allowed if there is more.
+    /// Decompresses `data`. The output is limited to `max + 1` bytes, so that the caller can detect oversized
+    /// data.
     fn unpack(&self, data: &[u8]) -> std::io::Result<Vec<u8>> {
         let mut unpacked = Vec::new();
         let limit = self.max + 1;

@@ -7,7 +7,8 @@ use mq_wire::{
 
 use crate::{DataOptions, Direction, ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit};
 
-/// `destination-from`: takes the device, and optionally the queue, from the message instead of the queue name.
+/// `destination-from`: takes the device, and optionally the queue, from the message instead of the queue
+/// name.
 ///
 /// The value can come from a message property, a fixed range of the data, or a member of a JSON object.
 ///
@@ -17,8 +18,9 @@ use crate::{DataOptions, Direction, ExitContext, ExitError, ExitMessage, ExitRes
 /// | `prefix`, `suffix` | Text added before and after the value to form the device name |
 /// | `on_missing` | `fail` (undelivered with 2087; the default), `pass` (the address is unchanged) |
 ///
-/// `device` is required. Without `queue`, the queue is unchanged. The exit handles only messages from MQ that are addressed to
-/// one of the gateway's names. Values are read in the data's code page, and surrounding blanks are trimmed.
+/// `device` is required. Without `queue`, the queue is unchanged. The exit handles only messages from MQ that
+/// are addressed to one of the gateway's names. Values are read in the data's code page, and surrounding
+/// blanks are trimmed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DestinationFrom {
     device: Place,
@@ -28,7 +30,7 @@ pub struct DestinationFrom {
     pass: bool,
 }
 
-/// Where a name stands.
+/// The location of a name within a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Place {
     Property(String),
@@ -61,7 +63,7 @@ impl Place {
         }
     }
 
-    /// What stands there.
+    /// Extracts the trimmed value at this location. Returns `None` if it is missing or empty.
     fn find(&self, described: Described, payload: &[u8]) -> Option<String> {
         let found = match self {
             Self::Property(name) => match properties_of(described, payload).get(name)? {
@@ -93,7 +95,7 @@ impl Place {
     }
 }
 
-/// The application's data behind the properties, and what it is.
+/// Returns the application data after the properties, with its format, encoding and code page.
 fn data_of(described: Described, payload: &[u8]) -> Option<(Described, &[u8])> {
     let (data_as, at) = behind_properties(described, payload);
     Some((data_as, payload.get(at..)?))
@@ -129,7 +131,8 @@ impl DestinationFrom {
         Ok(exit)
     }
 
-    /// Queue and device of a message; what cannot be a name is an error.
+    /// Returns the message's queue and device, or `None` if a value is missing. Fails if a value is not a
+    /// valid name.
     fn destination(
         &self,
         described: Described,
@@ -234,7 +237,7 @@ mod tests {
         assert_eq!(destination("device=bytes:0+4", grouped).await, pair("ORDERS", "data"));
     }
 
-    /// The header of the properties has another code page than the data behind it.
+    /// The MQRFH2 header uses a different code page than the data after it.
     #[tokio::test]
     async fn from_data_in_ebcdic_behind_properties() {
         let data = encode_text(r#"{"device":"DEV9"}"#, Ccsid(500)).unwrap().into_owned();

@@ -11,13 +11,15 @@ pub use rewrite::{Destination, Outcome, Part, rewrite, split};
 
 use crate::{DataOptions, Direction, ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit};
 
-/// Starts a device part that is the device's exact name. Neither device names nor class names contain `/`.
+/// The prefix that marks a device part as the device's exact name. Neither device names nor class names
+/// contain `/`.
 pub const EXACT_MARK: &str = "//";
 
-/// Returns the queue name that addresses a device's queue and that JMS reads unchanged, or `None` if there is none.
+/// Returns the queue name that addresses a device's queue and that JMS reads unchanged, or `None` if there is
+/// none.
 ///
-/// JMS decodes `%` and two hexadecimal digits in a queue name, so `ORDERS%DEV1` is written `ORDERS%//DEV1`. The result may be
-/// longer than the 48 characters of a queue name.
+/// JMS decodes `%` and two hexadecimal digits in a queue name, so `ORDERS%DEV1` is written `ORDERS%//DEV1`.
+/// The result may be longer than the 48 characters of a queue name.
 pub fn jms_safe_address(queue: &str, separator: char, device: &str) -> Option<String> {
     let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
     let addresses = ["", EXACT_MARK].map(|mark| format!("{queue}{separator}{mark}{device}"));
@@ -29,7 +31,7 @@ pub fn jms_safe_address(queue: &str, separator: char, device: &str) -> Option<St
 pub struct RewriteOptions {
     /// The separator between the parts: an ASCII character that is valid in MQ names.
     pub separator: u8,
-    /// Which part comes first.
+    /// The order of the two parts.
     pub order: Order,
     /// Text added before the device part.
     pub prefix: String,
@@ -41,13 +43,14 @@ pub struct RewriteOptions {
     pub only_if_qmgr: OnlyIfQMgr,
     /// Whether to refuse parts that are not valid MQ names.
     pub strict: bool,
-    /// Whether to pad names with blanks. Otherwise they are padded with zero bytes, which also end a name in MQ.
+    /// Whether to pad names with blanks. Otherwise they are padded with zero bytes, which also end a name in
+    /// MQ.
     pub blank_fill: bool,
-    /// What the exit does with malformed names.
+    /// The handling of malformed names.
     pub on_error: OnError,
 }
 
-/// Which part of the name comes first.
+/// The order of the queue and device parts in a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {
     /// `QUEUE%DEVICE`.
@@ -67,7 +70,7 @@ pub enum OnlyIfQMgr {
     Names(Vec<QMgrName>),
 }
 
-/// What the exit does with malformed names.
+/// The handling of malformed names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnError {
     /// The message is undelivered.
@@ -129,15 +132,15 @@ impl RewriteOptions {
 
 /// `destination-rewrite`: lets an application address a device in the queue name.
 ///
-/// A message for `ORDERS%DEV00042` at the gateway's queue manager name is delivered to queue `ORDERS` of device `DEV00042`, so
-/// MQ needs only one definition for any number of devices. [`rewrite`] implements the rule on raw bytes. The queue, separator
-/// and device together are limited to 48 characters.
+/// A message for `ORDERS%DEV00042` at the gateway's queue manager name is delivered to queue `ORDERS` of
+/// device `DEV00042`, so MQ needs only one definition for any number of devices. [`rewrite`] implements the
+/// rule on raw bytes. The queue, separator and device together are limited to 48 characters.
 ///
 /// The options of the data string, with the default value first:
 ///
 /// | Option | Values | Meaning |
 /// |---|---|---|
-/// | `sep` | `%` or another name character | The separator; the name is split at its first occurrence. The published exit uses `/`; `.` and `_` are poor choices |
+/// | `sep` | `%` or another name character | The separator; the name is split at its first occurrence. `.` and `_` are poor choices |
 /// | `order` | `queue-qmgr`, `qmgr-queue` | Which part comes first |
 /// | `prefix`, `suffix` | empty | Text added before and after the device part, so that applications can use shorter names |
 /// | `prefix_if_missing` | `no`, `yes` | Do not add a prefix that is already present |
@@ -148,14 +151,16 @@ impl RewriteOptions {
 ///
 /// `ORDERS%/pumps` and `ORDERS%@pumps` address a whole class: both become queue `ORDERS` at `/pumps`.
 ///
-/// `ORDERS%//DEV00042` is the form for JMS (see [`jms_safe_address`]). It names the device exactly, without prefix or suffix.
+/// `ORDERS%//DEV00042` is the form for JMS (see [`jms_safe_address`]). It names the device exactly, without
+/// prefix or suffix.
 ///
-/// A device's put is also rewritten, so that devices can address each other in the same way. This applies only if the put
-/// names the gateway or no queue manager, regardless of `only_if_qmgr`. Queue names at other queue managers are left alone.
+/// A device's put is also rewritten, so that devices can address each other in the same way. This applies
+/// only if the put names the gateway or no queue manager, regardless of `only_if_qmgr`. Queue names at other
+/// queue managers are left alone.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct DestinationRewrite {
     options: RewriteOptions,
-    /// Those for puts of devices.
+    /// The options for puts from devices.
     of_devices: RewriteOptions,
 }
 
@@ -191,7 +196,7 @@ impl ReceiveExit for DestinationRewrite {
             Direction::FromMq => &self.options,
             Direction::FromDevice => &self.of_devices,
         };
-        // Split first, so that only what is changed is copied.
+        // Split first, so that the message is copied only if it changes.
         match split(message.bytes(), options, cx.gateway_names()) {
             Ok(destination) => destination.write(message.bytes_mut()),
             Err(outcome) => {
@@ -206,7 +211,8 @@ impl ReceiveExit for DestinationRewrite {
     }
 }
 
-/// What MQOPEN would say to such a name; none where the message goes on as it is.
+/// Returns the reason code that MQOPEN would return for such a name, or `None` if the outcome is not an
+/// error.
 fn reason(outcome: Outcome) -> Option<Reason> {
     match outcome {
         Outcome::EmptyQueue | Outcome::BadName(Part::Queue) => Some(Reason::UNKNOWN_OBJECT_NAME),

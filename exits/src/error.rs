@@ -1,4 +1,4 @@
-//! What can go wrong in an exit or around it, and which reason code the message's dead-letter header then gets.
+//! Errors of exits and the chain, and their reason codes for the dead-letter header.
 
 use std::fmt::Display;
 
@@ -19,7 +19,7 @@ pub enum ExitError {
     Failed {
         /// The reason code for the dead-letter header.
         reason: Reason,
-        /// What happened.
+        /// A description of the failure.
         why: String,
     },
     /// The message is malformed.
@@ -30,7 +30,7 @@ pub enum ExitError {
     Option {
         /// The option's name.
         option: String,
-        /// What is wrong, and what is expected.
+        /// A description of the problem and of the expected value.
         why: String,
     },
     /// The exit's code panicked.

@@ -1,16 +1,17 @@
-//! What an exit is: the trait and its answers. How it is called, guarded and timed is the chain's.
+//! The [`ReceiveExit`] trait and its responses. The chain handles calling, panics and timeouts.
 
 use async_trait::async_trait;
 use mq_wire::Reason;
 
 use crate::{ExitContext, ExitError, ExitMessage, InitContext, STOPPED_BY_MSG_EXIT};
 
-/// An exit that processes whole messages, from MQ to devices and from devices to MQ (see [`ExitContext::direction`]).
+/// An exit that processes whole messages, from MQ to devices and from devices to MQ (see
+/// [`ExitContext::direction`]).
 ///
 /// ```
 /// use mqe_exits::{ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit, async_trait};
 ///
-/// /// Refuses what is longer than a device can take.
+/// /// Refuses messages that are too large for a device.
 /// struct AtMost(usize);
 ///
 /// #[async_trait]
@@ -31,26 +32,26 @@ use crate::{ExitContext, ExitError, ExitMessage, InitContext, STOPPED_BY_MSG_EXI
 /// # Guarantees
 ///
 /// The chain creates one object per instance. There is one instance per core, or a single one if an exit is
-/// [`serial`](Self::serial). An object is called for one message at a time, on a thread with its own single-threaded tokio
-/// runtime. An exit may await timers and sockets, and tasks that it spawns in `init` keep running between calls. State can be
-/// kept between calls in [`ExitContext::user_area`], without locks.
+/// [`serial`](Self::serial). An object is called for one message at a time, on a thread with its own
+/// single-threaded tokio runtime. An exit may await timers and sockets, and tasks that it spawns in `init`
+/// keep running between calls. State can be kept between calls in [`ExitContext::user_area`], without locks.
 ///
-/// A panic, an error, an oversized message and a timeout are all failures of the exit. The chain keeps the original message,
-/// and the exit's configuration decides what happens to it.
+/// A panic, an error, an oversized message and a timeout are all failures of the exit. The chain keeps the
+/// original message, and the exit's configuration decides what happens to it.
 ///
 /// # Requirements
 ///
-/// - **An exit may run twice for one message**: after a crash, after a broken connection, or when an earlier message
-///   of the same batch stopped the channel. Side effects must be idempotent.
-/// - A call may be cancelled at any `.await` once its time limit has passed. If it computes or blocks instead, its
-///   thread is abandoned and a new instance with a new object replaces it.
-/// - Instances run in parallel, so an exit may see a later message before an earlier one, although messages leave the
-///   chain in order. An exit that must see them in order should be [`serial`](Self::serial).
+/// - **An exit may run twice for one message**: after a crash, after a broken connection, or when an earlier
+///   message of the same batch stopped the channel. Side effects must be idempotent.
+/// - A call may be cancelled at any `.await` once its time limit has passed. If it computes or blocks
+///   instead, its thread is abandoned and a new instance with a new object replaces it.
+/// - Instances run in parallel, so an exit may see a later message before an earlier one, although messages
+///   leave the chain in order. An exit that must see them in order should be [`serial`](Self::serial).
 ///
 /// # Limits of isolation
 ///
-/// An exit runs in the gateway's process. Its memory use is not limited, a stack overflow or an abort terminates the process,
-/// and an abandoned thread occupies a core until it returns.
+/// An exit runs in the gateway's process. Its memory use is not limited, a stack overflow or an abort
+/// terminates the process, and an abandoned thread occupies a core until it returns.
 #[async_trait]
 pub trait ReceiveExit: Send + Sync + 'static {
     /// Called once before the first message (MQXR_INIT). An error prevents the chain from starting.
@@ -69,8 +70,8 @@ pub trait ReceiveExit: Send + Sync + 'static {
     /// Called once at shutdown (MQXR_TERM), even if `init` failed.
     async fn term(&self) {}
 
-    /// Returns whether the exit needs a single instance that sees all messages in order. If so, the whole chain processes one
-    /// message at a time.
+    /// Returns whether the exit needs a single instance that sees all messages in order. If so, the whole
+    /// chain processes one message at a time.
     fn serial(&self) -> bool {
         false
     }
@@ -82,7 +83,8 @@ pub trait ReceiveExit: Send + Sync + 'static {
 pub enum ExitResponse {
     /// MQXCC_OK: the message continues, with any changes.
     Ok,
-    /// MQXCC_SUPPRESS_FUNCTION: the message is not delivered; the gateway's undelivered rule decides where it goes.
+    /// MQXCC_SUPPRESS_FUNCTION: the message is not delivered; the gateway's undelivered rule decides where it
+    /// goes.
     SuppressFunction {
         /// The reason or feedback code for the dead-letter header.
         reason: Reason,
@@ -91,8 +93,8 @@ pub enum ExitResponse {
     },
     /// MQXCC_CLOSE_CHANNEL: the message stays at its source, and the source is stopped.
     CloseChannel,
-    /// MQXCC_SUPPRESS_EXIT: the message continues, with any changes. Except for [`ReceiveExit::term`], this exit is not called
-    /// again until the chain is restarted.
+    /// MQXCC_SUPPRESS_EXIT: the message continues, with any changes. Except for [`ReceiveExit::term`], this
+    /// exit is not called again until the chain is restarted.
     SuppressExit,
 }
 

@@ -7,10 +7,11 @@ use crate::{DataOptions, ExitContext, ExitError, ExitMessage, ExitResponse, Rece
 
 /// `header-stamp`: marks each message as having passed this gateway.
 ///
-/// The exit sets the two application-defined context fields of the descriptor inside the MQXQH: ApplIdentityData (32
-/// characters) and ApplOriginData (4). The data string gives the values: `identity="VIA GATE1" origin=GW1`. If it gives
-/// neither, ApplIdentityData is set to the gateway's own name. Values that an application has set are kept unless
-/// `overwrite=yes`. A message without a complete MQXQH passes unchanged.
+/// The exit sets the two application-defined context fields of the descriptor inside the MQXQH:
+/// ApplIdentityData (32 characters) and ApplOriginData (4). The data string gives the values:
+/// `identity="VIA GATE1" origin=GW1`. If it gives neither, ApplIdentityData is set to the gateway's own name.
+/// Values that an application has set are kept unless `overwrite=yes`. A message without a complete MQXQH
+/// passes unchanged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HeaderStamp {
     identity: Option<Chars<32>>,

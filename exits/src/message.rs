@@ -1,4 +1,4 @@
-//! The message that an exit sees, and typed views of its bytes. Byte order and code page are the views' concern.
+//! The message passed to an exit, and typed views of its bytes. The views handle byte order and code page.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -10,15 +10,15 @@ use mq_wire::{
 
 use crate::{Direction, Origin};
 
-/// A message as the channel delivered it: its transmission queue descriptor, and bytes that start with the MQXQH. Cloning is
-/// cheap until the message is modified.
+/// A message as the channel delivered it: its transmission queue descriptor, and bytes that start with the
+/// MQXQH. Cloning is cheap until the message is modified.
 #[derive(Debug, Clone)]
 pub struct ExitMessage {
     origin: Origin,
     descriptor: Arc<Mqmd>,
-    /// The bytes, which others may hold too; empty when there are own ones.
+    /// The bytes shared with clones. Empty while `own` is set.
     shared: Bytes,
-    /// Our own copy, once something was to be changed.
+    /// A private copy of the bytes, made on the first modification.
     own: Option<BytesMut>,
 }
 
@@ -28,14 +28,15 @@ impl ExitMessage {
         Self { origin, descriptor: Arc::new(descriptor), shared: bytes.into(), own: None }
     }
 
-    /// Creates a message by prepending a transmission header in the native encoding. Used for device puts and in tests.
+    /// Creates a message by prepending a transmission header in the native encoding. Used for device puts and
+    /// in tests.
     pub fn wrap(origin: Origin, header: &Mqxqh, payload: &[u8]) -> Self {
         let coding = Coding::NATIVE;
         let mut bytes = BytesMut::with_capacity(Mqxqh::LENGTH + payload.len());
         let mut writer = Writer::new(&mut bytes, coding);
         header.encode(&mut writer);
         writer.raw(payload);
-        // The fields that both descriptors have in common.
+        // Copy the fields that both descriptors have in common.
         let descriptor = Mqmd {
             version: 2,
             encoding: mq_wire::Encoding::NATIVE,
@@ -57,7 +58,8 @@ impl ExitMessage {
         &self.origin
     }
 
-    /// Returns the message's descriptor on the transmission queue. The application's descriptor is [`Mqxqh::msg_desc`].
+    /// Returns the message's descriptor on the transmission queue. The application's descriptor is
+    /// [`Mqxqh::msg_desc`].
     pub fn descriptor(&self) -> &Mqmd {
         &self.descriptor
     }
@@ -67,8 +69,8 @@ impl ExitMessage {
         Arc::make_mut(&mut self.descriptor)
     }
 
-    /// Returns the header's byte order and code page: those that the descriptor announces, unless the header's own bytes
-    /// contradict them.
+    /// Returns the header's byte order and code page: those that the descriptor announces, unless the
+    /// header's own bytes contradict them.
     pub fn coding(&self) -> Coding {
         Coding::of_header(self.descriptor.encoding, self.descriptor.ccsid, self.bytes())
     }
@@ -78,7 +80,8 @@ impl ExitMessage {
         self.own.as_deref().unwrap_or(&self.shared)
     }
 
-    /// Returns all bytes for modification. The first change copies them, so that the chain keeps the original message.
+    /// Returns all bytes for modification. The first change copies them, so that the chain keeps the original
+    /// message.
     pub fn bytes_mut(&mut self) -> &mut BytesMut {
         let shared = &mut self.shared;
         self.own.get_or_insert_with(|| std::mem::take(shared).into())
@@ -94,14 +97,15 @@ impl ExitMessage {
     pub fn xqh(&self) -> Result<Mqxqh, DecodeError> {
         let mut reader = Reader::new(self.bytes(), self.coding());
         let header = Mqxqh::decode(&mut reader)?;
-        // As a field of MQXQH a descriptor that is none reads as an empty one; here that is an error.
+        // `Mqxqh::decode` treats an invalid embedded descriptor as an empty one, so decode it again to get
+        // the error.
         let descriptor = &self.bytes()[Mqxqh::MSG_DESC_OFFSET..Mqxqh::LENGTH];
         Mqmd::decode(&mut Reader::new(descriptor, self.coding()))?;
         Ok(header)
     }
 
-    /// Returns a mutable view of the transmission queue header. Changed fields are written back when the view is dropped, and
-    /// the bytes of other fields are preserved exactly.
+    /// Returns a mutable view of the transmission queue header. Changed fields are written back when the view
+    /// is dropped, and the bytes of other fields are preserved exactly.
     pub fn xqh_mut(&mut self) -> Result<XqhMut<'_>, DecodeError> {
         let before = self.xqh()?;
         Ok(XqhMut { header: before.clone(), before, message: self })
@@ -116,8 +120,9 @@ impl ExitMessage {
         Ok(&self.bytes()[Mqxqh::LENGTH..])
     }
 
-    /// Returns the payload as the application put it, and its format. On a transmission queue, an MQMDE precedes the data of
-    /// a message that is in a group or allows segmentation. A device's put never gets one.
+    /// Returns the payload as the application put it, and its format. On a transmission queue, an MQMDE
+    /// precedes the data of a message that is in a group or allows segmentation. A device's put never gets
+    /// one.
     pub(crate) fn payload_after_mqmde(&self) -> Result<(Described, &[u8]), DecodeError> {
         let (described, payload) = (Described::by(&self.xqh()?.msg_desc), self.payload()?);
         if described.format != FormatName::MD_EXTENSION || self.origin.direction() != Direction::FromMq {
@@ -149,7 +154,7 @@ impl ExitMessage {
         (Arc::unwrap_or_clone(self.descriptor), self.shared)
     }
 
-    /// Makes clones cheap again after a change.
+    /// Freezes modified bytes, so that clones are cheap again.
     pub(crate) fn share(&mut self) {
         if let Some(own) = self.own.take() {
             self.shared = own.freeze();
@@ -157,7 +162,8 @@ impl ExitMessage {
     }
 }
 
-/// A mutable view of a message's transmission queue header. Structure identifiers and versions cannot be changed.
+/// A mutable view of a message's transmission queue header. Structure identifiers and versions cannot be
+/// changed.
 #[derive(Debug)]
 pub struct XqhMut<'a> {
     message: &'a mut ExitMessage,
@@ -196,7 +202,8 @@ impl Drop for XqhMut<'_> {
         let coding = self.message.coding();
         let (before, after) = (encoded(&self.before, coding), encoded(&self.header, coding));
         let bytes = self.message.bytes_mut();
-        // Field by field: what cannot be expressed in our tables of an EBCDIC page survives where nobody changed it.
+        // Copy only the changed fields, to preserve characters that the built-in EBCDIC tables cannot
+        // represent.
         for range in changeable_fields() {
             if before[range.clone()] != after[range.clone()] {
                 bytes[range.clone()].copy_from_slice(&after[range]);
@@ -211,7 +218,7 @@ fn encoded(header: &Mqxqh, coding: Coding) -> BytesMut {
     out
 }
 
-/// The places of the two names and of the fields of the embedded descriptor in version 1.
+/// Returns the byte ranges of the two names and of the embedded descriptor's version 1 fields.
 fn changeable_fields() -> impl Iterator<Item = std::ops::Range<usize>> {
     let place =
         |base: usize| move |field: &FieldInfo| base + field.offset..base + field.offset + field.length;
@@ -220,7 +227,8 @@ fn changeable_fields() -> impl Iterator<Item = std::ops::Range<usize>> {
     names.map(place(0)).chain(descriptor.map(place(Mqxqh::MSG_DESC_OFFSET)))
 }
 
-/// A mutable view of the bytes after the MQXQH, which can be edited in place, replaced, truncated or extended.
+/// A mutable view of the bytes after the MQXQH, which can be edited in place, replaced, truncated or
+/// extended.
 #[derive(Debug)]
 pub struct PayloadMut<'a> {
     bytes: &'a mut BytesMut,
@@ -307,7 +315,7 @@ mod tests {
     #[test]
     fn bytes_of_fields_that_nobody_changed_stay() {
         let mut message = message(Encoding::BIG, EBCDIC);
-        // No character of our tables, in UserIdentifier of the embedded descriptor.
+        // Put a byte that the EBCDIC tables do not map into the embedded descriptor's UserIdentifier.
         let user_identifier = Mqxqh::MSG_DESC_OFFSET + 196;
         message.bytes_mut()[user_identifier] = 0xB7;
         let before = message.bytes().to_vec();

@@ -1,7 +1,7 @@
-//! The user data string of an exit as options: `sep=% prefix=DEV only_if_qmgr="GATE1|GATE2"`.
+//! Parses an exit's user data string as options, such as `sep=% prefix=DEV only_if_qmgr="GATE1|GATE2"`.
 //!
-//! Options are separated by blanks or commas; a value with one of these stands in double or single quotes. An exit may
-//! interpret its data string as it likes; this is the form that the shipped ones share.
+//! Options are separated by blanks or commas. A value that contains either must be in double or single
+//! quotes. All shipped exits use this syntax, but a custom exit may interpret its data string freely.
 
 use crate::ExitError;
 
@@ -51,7 +51,8 @@ impl DataOptions {
         self.take_amount(option, option, min, max)
     }
 
-    /// Like [`DataOptions::take_number`], for a number of `"bytes"` or `"seconds"`, which may be written as `4MB` or `5m`.
+    /// Like [`DataOptions::take_number`], for a number of `"bytes"` or `"seconds"`, which may be written as
+    /// `4MB` or `5m`.
     pub fn take_amount(
         &mut self,
         option: &str,
@@ -79,7 +80,8 @@ impl DataOptions {
             .ok_or_else(|| ExitError::option(option, format!("must be one of {}", words())))
     }
 
-    /// Removes an option and returns its `|`-separated patterns. `check` normalises one, or says why it can never match.
+    /// Removes an option and returns its `|`-separated patterns. `check` normalizes a pattern, or returns why
+    /// it can never match.
     pub(crate) fn take_patterns(
         &mut self,
         option: &str,

@@ -9,11 +9,12 @@ use mq_wire::Reason;
 
 use crate::{DataOptions, Direction, ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit};
 
-/// Devices that are remembered at the same time. Names come from applications: there may be any number of them.
+/// The maximum number of devices tracked at once. Applications choose the names, so their number is
+/// unbounded.
 const DEVICES_MAX: usize = 100_000;
-/// No look for full buckets before this time after the last: it looks at all of them.
+/// The minimum interval between scans for full buckets. A scan visits every bucket.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
-/// The bucket of all that find no place of their own, and of everything with `per=total`.
+/// The key of the shared bucket, used with `per=total` and for devices beyond [`DEVICES_MAX`].
 const SHARED: &str = "";
 
 /// `rate-limit`: limits messages per second, per device or in total, with token buckets.
@@ -25,9 +26,9 @@ const SHARED: &str = "";
 /// | `per` | `device` (the default), `total` |
 /// | `action` | `wait` (delays the message and later ones from its source; the default), `refuse` (undelivered with 2071) |
 ///
-/// Waiting counts towards the exit's time limit, so set a limit above the longest wait. All instances share the buckets. A
-/// device whose bucket has refilled is forgotten. At most 100,000 devices are tracked; while that many are active, new devices
-/// share one bucket.
+/// Waiting counts towards the exit's time limit, so set a limit above the longest wait. All instances share
+/// the buckets. A device whose bucket has refilled is forgotten. At most 100,000 devices are tracked; while
+/// that many are active, new devices share one bucket.
 #[derive(Debug)]
 pub struct RateLimit {
     per_second: f64,
@@ -43,7 +44,7 @@ struct Buckets {
     looked: Option<Instant>,
 }
 
-/// Tokens, which may be owed, at a moment.
+/// A token bucket's level at time `at`. The level is negative while messages wait for tokens.
 #[derive(Debug, Clone, Copy)]
 struct Bucket {
     tokens: f64,
@@ -71,7 +72,8 @@ impl RateLimit {
         Ok(exit)
     }
 
-    /// Takes a token; how long until it is there. One that is not waited for is not taken.
+    /// Takes a token and returns the time until it is available. With `action=refuse`, an unavailable token
+    /// is not taken.
     fn take(&self, name: String, now: Instant) -> Duration {
         let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
         let name = if buckets.of.len() < DEVICES_MAX || buckets.of.contains_key(&name) {

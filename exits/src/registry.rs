@@ -1,4 +1,4 @@
-//! Which kinds of exits there are, and how one is made of its configuration.
+//! The registry of exit kinds and their constructors.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,12 +13,12 @@ use crate::{
     HeaderStamp, RateLimit, ReceiveExit, SizeLimit,
 };
 
-/// Makes an exit. It is called once for each instance of the chain, so that one that hangs shares nothing with the
-/// one that replaces it; what instances are to share, the constructor shares among them.
+/// Creates an exit. Each chain instance calls it once, so that a hung instance shares nothing with its
+/// replacement. The constructor itself must provide any state that instances share.
 pub(crate) type Constructor =
     Arc<dyn Fn(&ExitConfig) -> Result<Arc<dyn ReceiveExit>, ExitError> + Send + Sync>;
 
-/// Makes an undelivered rule of its data string.
+/// Creates an undelivered rule from its data string.
 type RuleConstructor = Arc<dyn Fn(&str) -> Result<Arc<dyn UndeliveredRule>, ExitError> + Send + Sync>;
 
 /// The kinds of exits and undelivered rules that a configuration can name.
@@ -26,7 +26,7 @@ type RuleConstructor = Arc<dyn Fn(&str) -> Result<Arc<dyn UndeliveredRule>, Exit
 pub struct Registry {
     constructors: BTreeMap<String, Constructor>,
     channel_exits: BTreeMap<String, ChannelExitConstructor>,
-    /// Each with whether it is one of ours.
+    /// The rule constructors, each with a flag for whether the rule runs inline, as the shipped ones do.
     rules: BTreeMap<String, (RuleConstructor, bool)>,
 }
 
@@ -49,7 +49,7 @@ impl Registry {
         registry.register(AccessList::KIND, |config| Ok(Arc::new(AccessList::from_data(&config.data)?)));
         registry.register(SizeLimit::KIND, |config| Ok(Arc::new(SizeLimit::from_data(&config.data)?)));
         registry.register(Decompress::KIND, |config| Ok(Arc::new(Decompress::from_data(&config.data)?)));
-        // These two have something that all their instances share.
+        // All instances of these two exits share one object.
         let shared = Shared::new();
         registry.register(RateLimit::KIND, move |config| {
             let buckets = shared.of(config, || RateLimit::from_data(&config.data).map(Arc::new))?;
@@ -87,15 +87,15 @@ impl Registry {
         self
     }
 
-    /// Registers an exit for SCYEXIT, SENDEXIT and RCVEXIT, MREXIT or CHADEXIT, replacing any of the same name. For MSGEXIT,
-    /// use [`Self::register`].
+    /// Registers an exit for SCYEXIT, SENDEXIT and RCVEXIT, MREXIT or CHADEXIT, replacing any of the same
+    /// name. For MSGEXIT, use [`Self::register`].
     pub fn register_channel_exit(&mut self, kind: &str, constructor: ChannelExitConstructor) -> &mut Self {
         self.channel_exits.insert(kind.to_owned(), constructor);
         self
     }
 
-    /// Registers a kind of undelivered rule, replacing any of the same name. The configuration selects it with `undelivered =
-    /// "..."`, and the constructor receives its data string.
+    /// Registers a kind of undelivered rule, replacing any of the same name. The configuration selects it
+    /// with `undelivered = "..."`, and the constructor receives its data string.
     pub fn register_rule(
         &mut self,
         kind: &str,
@@ -104,7 +104,8 @@ impl Registry {
         self.add_rule(kind, false, constructor)
     }
 
-    /// Registers a rule that runs in its caller's task, without a thread or a time limit. A simulation needs that.
+    /// Registers a rule that runs in its caller's task, without a thread or a time limit. Intended for
+    /// simulations.
     #[doc(hidden)]
     pub fn register_inline_rule(
         &mut self,
@@ -138,7 +139,8 @@ impl Registry {
         ))
     }
 
-    /// Checks that an exit's kind is known and its data string is valid. The exit is created, but not started.
+    /// Checks that an exit's kind is known and its data string is valid. The exit is created, but not
+    /// started.
     pub fn check(&self, config: &ExitConfig) -> Result<(), ExitError> {
         let constructor = self.constructor(&config.kind)?;
         caught("its constructor", || constructor(config)).flatten().map(drop)
@@ -181,9 +183,9 @@ impl Registry {
     }
 }
 
-/// Exits of a kind that are the same object in all instances, by name and data: a limit counts for all of them together. It
-/// stays over a reload that leaves name and data as they are, since the new instances begin before the old ones end; with the
-/// last of them it goes.
+/// A cache of exit objects that all instances share, keyed by name and data, so that a limit applies across
+/// instances. An object survives a reload that keeps its name and data, because the new instances start
+/// before the old ones stop. It is dropped with its last instance.
 struct Shared<T>(Mutex<BTreeMap<(String, String), Weak<T>>>);
 
 impl<T> Shared<T> {

@@ -7,8 +7,8 @@ use crate::{DataOptions, ExitContext, ExitError, ExitMessage, ExitResponse, Rece
 
 /// `size-limit`: refuses messages that are too large for devices.
 ///
-/// The data string is `max=BYTES`, from 0 to 104857600, and applies to the data after the MQXQH. A larger message is
-/// undelivered with reason 2030 (MQRC_MSG_TOO_BIG_FOR_Q).
+/// The data string is `max=BYTES`, from 0 to 104857600, and applies to the data after the MQXQH. A larger
+/// message is undelivered with reason 2030 (MQRC_MSG_TOO_BIG_FOR_Q).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SizeLimit {
     max: usize,

@@ -35,7 +35,8 @@ use crate::{
     UndeliveredMessage,
 };
 
-/// A builder for a message on a transmission queue. Names are not validated, because exits receive whatever applications send.
+/// A builder for a message on a transmission queue. Names are not validated, because exits receive whatever
+/// applications send.
 #[derive(Debug, Clone)]
 pub struct TestMessage {
     header: Mqxqh,
@@ -73,7 +74,8 @@ impl TestMessage {
         self
     }
 
-    /// Puts the message in a group, so that an MQMDE precedes its data. Call it after the payload and descriptor are set.
+    /// Puts the message in a group, so that an MQMDE precedes its data. Call it after the payload and
+    /// descriptor are set.
     #[cfg(test)]
     pub(crate) fn in_group(mut self) -> Self {
         let md = &mut self.header.msg_desc;
@@ -132,7 +134,8 @@ impl TestMessage {
         ExitMessage::new(origin(&self.source, self.direction), descriptor, bytes.freeze())
     }
 
-    /// Builds the argument of an [`UndeliveredRule`](crate::UndeliveredRule): a permanent failure on the first attempt.
+    /// Builds the argument of an [`UndeliveredRule`](crate::UndeliveredRule): a permanent failure on the
+    /// first attempt.
     ///
     /// ```
     /// use mqe_exits::{UndeliveredMessage, mq_wire::Reason, testing::TestMessage};
@@ -155,7 +158,8 @@ impl TestMessage {
         }
     }
 
-    /// Builds the argument of a [`RetryExit`](crate::channel::RetryExit): the first failure, with MRRTY(10) and MRTMR(1000).
+    /// Builds the argument of a [`RetryExit`](crate::channel::RetryExit): the first failure, with MRRTY(10)
+    /// and MRTMR(1000).
     ///
     /// ```
     /// use mqe_exits::{mq_wire::Reason, testing::TestMessage};
@@ -176,7 +180,8 @@ impl TestMessage {
     }
 }
 
-/// Returns the context of a channel that `partner` opened from the loopback address. For a client, `partner` is empty.
+/// Returns the context of a channel that `partner` opened from the loopback address. For a client, `partner`
+/// is empty.
 ///
 /// ```
 /// use mqe_exits::{channel::ChannelContext, testing::channel_context};
@@ -203,7 +208,8 @@ pub fn channel_definition(attributes: &[(&str, &str)]) -> ChannelDefinition {
     definition
 }
 
-/// Returns a segment for a [`SegmentExit`](crate::channel::SegmentExit): the 8 reserved bytes (eye-catcher and length), then `rest`.
+/// Returns a segment for a [`SegmentExit`](crate::channel::SegmentExit): the 8 reserved bytes (eye-catcher
+/// and length), then `rest`.
 ///
 /// ```
 /// assert_eq!(&mqe_exits::testing::segment(b"data")[..], b"TSH \0\0\0\x0cdata");

@@ -1,5 +1,5 @@
-//! What becomes of a message that is not delivered: the rule, the shipped ones, and the guard around one that a program
-//! brings. What each answer then does is the gateway's.
+//! Undelivered rules: the trait, the shipped rules, and the guard around custom ones. The gateway carries out
+//! the action that a rule returns.
 
 mod shipped;
 
@@ -27,13 +27,14 @@ pub struct UndeliveredMessage {
     pub why: String,
     /// Whether a later attempt may succeed without intervention.
     pub temporary: bool,
-    /// The source or device that it came from.
+    /// The source or device that the message came from.
     pub source: String,
-    /// The queue that it was sent to, as the application named it.
+    /// The destination queue, as the application named it.
     pub queue: QName,
-    /// The queue manager that it was sent to.
+    /// The destination queue manager.
     pub q_mgr: QMgrName,
-    /// The number of the failed attempt, from 1. Attempts are counted for the message at the head of the source.
+    /// The number of the failed attempt, from 1. Attempts are counted for the message at the head of the
+    /// source.
     pub attempt: u32,
     /// The time since the first attempt.
     pub waited: Duration,
@@ -41,36 +42,38 @@ pub struct UndeliveredMessage {
     pub message: ExitMessage,
 }
 
-/// What to do with an undelivered message.
+/// The action to take on an undelivered message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum UndeliveredAction {
-    /// Hold it in the park area until its device is known or its time runs out. If the park area is full, dead-letter it.
+    /// Hold the message in the park area until its device is known or its time runs out. If the park area is
+    /// full, dead-letter it.
     Park,
-    /// Send its exception report, then dead-letter it, or discard it if it has MQRO_DISCARD_MSG. If the dead-letter queue does
-    /// not accept it, park it.
+    /// Send the message's exception report, then dead-letter the message, or discard it if it has
+    /// MQRO_DISCARD_MSG. If the dead-letter queue does not accept it, park it.
     ReportOptions,
-    /// Send its exception report, then discard it.
+    /// Send the message's exception report, then discard the message.
     Discard,
     /// Retry after this delay, and hold back all later messages.
     Retry(Duration),
-    /// Leave it at its source and stop the source until an operator restarts it.
+    /// Leave the message at its source, and stop the source until an operator restarts it.
     StopSource,
 }
 
 /// Decides what happens to undelivered messages.
 ///
-/// The rule is called in order, for one message at a time per source. It may be called again for the same message after a
-/// crash, or if the chosen action failed.
+/// The rule is called in order, for one message at a time per source. It may be called again for the same
+/// message after a crash, or if the chosen action failed.
 #[async_trait]
 pub trait UndeliveredRule: Send + Sync + 'static {
     /// Chooses an action. An error, a panic or a timeout results in [`UndeliveredAction::ReportOptions`].
     async fn decide(&self, undelivered: &UndeliveredMessage) -> Result<UndeliveredAction, ExitError>;
 }
 
-/// Calls that did not come back in time and still run, at which a rule is not asked any more.
+/// The maximum number of abandoned calls that may still be running. At this limit, the rule is skipped.
 const ABANDONED_MAX: usize = 2;
-/// A call that awaits is cancelled at its limit; one that does not is given up this much later.
+/// The time after the limit at which a blocking call is abandoned. A call that awaits is cancelled at the
+/// limit.
 const GRACE: Duration = Duration::from_millis(200);
 
 type Answer = oneshot::Receiver<Result<UndeliveredAction, ExitError>>;
@@ -79,11 +82,11 @@ type Answer = oneshot::Receiver<Result<UndeliveredAction, ExitError>>;
 pub struct Rule {
     kind: String,
     rule: Arc<dyn UndeliveredRule>,
-    /// One of ours: it never waits.
+    /// Whether the rule runs inline without a guard, as the shipped rules do because they never wait.
     shipped: bool,
     limit: Duration,
     failures: AtomicU64,
-    /// Calls that nobody waits for any more; those that have come back go with the next look.
+    /// The result channels of abandoned calls. Completed calls are removed at the next check.
     abandoned: Mutex<Vec<Answer>>,
 }
 
@@ -116,8 +119,8 @@ impl Rule {
         })
     }
 
-    /// Asks on a thread where it may block. Not one of the runtime's: these are waited for when it ends, and a rule that
-    /// never comes back would keep the program from ending.
+    /// Calls the rule on a dedicated thread, where it may block. The runtime's blocking pool is not used
+    /// because shutdown waits for it, so a hung rule would prevent the process from exiting.
     async fn ask(&self, undelivered: UndeliveredMessage) -> Result<UndeliveredAction, ExitError> {
         if self.abandoned() >= ABANDONED_MAX {
             return Err(ExitError::failed(format!(
@@ -147,7 +150,7 @@ impl Rule {
         }
     }
 
-    /// Calls that were given up and still run.
+    /// Returns the number of abandoned calls that are still running.
     fn abandoned(&self) -> usize {
         let mut abandoned = self.abandoned.lock().unwrap_or_else(PoisonError::into_inner);
         abandoned.retain_mut(|answer| matches!(answer.try_recv(), Err(TryRecvError::Empty)));
@@ -155,8 +158,8 @@ impl Rule {
     }
 }
 
-/// A call that is under way. If it is not waited for to its end (it is late, or its source is stopped), it counts as
-/// given up until it comes back.
+/// A call in progress. If it is dropped early, after a timeout or because its source stopped, the call counts
+/// as abandoned until it returns.
 struct Asked<'a> {
     rule: &'a Rule,
     answer: Option<Answer>,

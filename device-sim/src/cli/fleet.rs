@@ -1,4 +1,4 @@
-//! `device-sim fleet`: plays a fleet, shows how far it is, and prints its report.
+//! `device-sim fleet`: runs a fleet simulation, shows its progress and prints the report.
 
 use std::io::{IsTerminal, Write};
 use std::os::unix::process::CommandExt;
@@ -23,9 +23,9 @@ use crate::fleet::{
     Tokens, Way,
 };
 
-/// How often the bar moves.
+/// The refresh interval of the progress bar.
 const SHOW_EVERY: Duration = Duration::from_millis(100);
-/// The default of `--timeout` with a list of addresses.
+/// The default for `--timeout` when a list of addresses is given.
 const LIST_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Args)]
@@ -48,7 +48,8 @@ pub(super) struct FleetArgs {
     /// The queue manager, as CHANNEL/TCP/host(port), with further host(port) after commas
     #[arg(long, value_name = "WHERE", default_value = "DEV.APP.SVRCONN/TCP/127.0.0.1(1414)", value_parser = connect)]
     mq: MqAddresses,
-    /// Give up a connection that is silent for this long, and try the next address [default: 15 if a list is given]
+    /// Give up a connection that is silent for this long, and try the next address [default: 15 if a list is
+    /// given]
     #[arg(long, value_name = "SECS", value_parser = timeout)]
     timeout: Option<Duration>,
     /// The gateway's queue manager name, through which MQ addresses devices
@@ -72,14 +73,15 @@ pub(super) struct FleetArgs {
     /// Maximum number of devices connected at a time; by default all, up to the open file limit
     #[arg(long, value_name = "MAX")]
     connections: Option<usize>,
-    /// When devices connect: storm (all at once), steady=PER_SECOND, or duty=ON/OFF (seconds online and offline, alternating)
+    /// When devices connect: storm (all at once), steady=PER_SECOND, or duty=ON/OFF (seconds online and
+    /// offline, alternating)
     #[arg(long, value_name = "PATTERN", default_value = "storm")]
     connect: Pattern,
     /// Connect no device until this many messages have been put
     #[arg(long, value_name = "N", default_value_t = 0)]
     connect_after: u64,
-    /// When messages are put, in each direction: storm (as fast as possible), steady=PER_SECOND, or duty=ON/OFF (bursts, in
-    /// seconds)
+    /// When messages are put, in each direction: storm (as fast as possible), steady=PER_SECOND, or
+    /// duty=ON/OFF (bursts, in seconds)
     #[arg(long, value_name = "PATTERN", default_value = "storm")]
     arrivals: Pattern,
     /// Short for --arrivals steady=R; 0 means as fast as possible
@@ -136,8 +138,8 @@ pub(super) struct FleetArgs {
     /// Prefix of the numbered queue names
     #[arg(long, value_name = "TEXT", default_value = "FLEET.Q")]
     queue_prefix: String,
-    /// Directory for the devices' stores and the run's journal, so that the same command resumes after a kill; by default
-    /// state is kept in memory
+    /// Directory for the devices' stores and the run's journal, so that the same command resumes after a
+    /// kill; by default state is kept in memory
     #[arg(long, value_name = "DIR")]
     state: Option<PathBuf>,
     /// Exit after this long without progress
@@ -178,7 +180,7 @@ pub(super) async fn run(mut args: Box<FleetArgs>) -> anyhow::Result<ExitCode> {
     let protocols = FleetProtocols { protocol: args.protocol, mqtt, http, qos, other_mq, timeout };
     let fleet = Fleet::open_with_protocols(options(*args), tls, protocols).await?;
     let seed = fleet.options().seed;
-    // First of all: a run that never ends can be played again too.
+    // Print the seed first, so that even a run that hangs can be reproduced.
     match fleet.restarts() {
         0 => note!("seed={seed}"),
         _ => note!("seed={seed}, resuming the unfinished run: {}", describe(&fleet.options().progress)),
@@ -221,8 +223,8 @@ pub(super) async fn run(mut args: Box<FleetArgs>) -> anyhow::Result<ExitCode> {
     Ok(status(&report))
 }
 
-/// The fault `kill`, when its turn has come. `exec` ends all threads wherever they stand and closes all sockets, as SIGKILL
-/// does, and whoever started the program still has the same process to wait for.
+/// Injects the `kill` fault when enough progress has been made. Like SIGKILL, `exec` stops all threads at an
+/// arbitrary point and closes all sockets, but the parent can keep waiting for the same process.
 async fn kill(fleet: &Fleet) -> std::io::Error {
     let options = fleet.options();
     let at = steps(options) / (u64::from(options.faults.kill) + 1) * u64::from(fleet.restarts() + 1);
@@ -236,7 +238,7 @@ async fn kill(fleet: &Fleet) -> std::io::Error {
     }
 }
 
-/// What [`Progress::total`] comes to.
+/// Returns the value of [`Progress::total`] at the end of a run.
 fn steps(options: &FleetOptions) -> u64 {
     2 * (options.expected(Way::Down) + options.expected(Way::Up) + u64::from(options.devices))
 }
@@ -280,7 +282,8 @@ fn options(args: FleetArgs) -> FleetOptions {
     }
 }
 
-/// Shows a bar on a terminal until the sender is dropped. It has a thread of its own, because a terminal can block.
+/// Shows a progress bar until the returned sender is dropped. The bar has its own thread, because writing to
+/// a terminal can block.
 fn show(options: &FleetOptions) -> (mpsc::Sender<()>, tokio::task::JoinHandle<()>) {
     let (progress, all) = (Arc::clone(&options.progress), steps(options));
     let (playing, ended) = mpsc::channel();
@@ -307,7 +310,7 @@ fn describe(progress: &Progress) -> String {
     )
 }
 
-/// A seed from the clock.
+/// Derives a seed from the clock.
 fn draw() -> u64 {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     now.as_micros() as u64
@@ -335,7 +338,8 @@ fn tokens(file: &str) -> Result<Tokens, String> {
     Tokens::parse(file, &text.map_err(|error| error.to_string())?)
 }
 
-/// A file to be written at the end: a mistake in its name should not cost a whole run.
+/// Parses the path of an output file. The directory is checked up front, so that a typo does not waste a
+/// whole run.
 fn output(file: &str) -> Result<PathBuf, String> {
     let file = user_input::value::path(Path::new(file))?;
     match file.parent().filter(|folder| !folder.as_os_str().is_empty() && !folder.is_dir()) {

@@ -1,4 +1,4 @@
-//! A message as JSON: what `pull` prints.
+//! The JSON form of a message, as printed by `pull`.
 
 use mqe::DeviceName;
 use mqe::fields::{Fields, Value as Field};
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::device::Received;
 
-/// A message, as one object. Ids are in hexadecimal.
+/// A message as a JSON object. Ids are in hexadecimal.
 #[derive(Debug, Serialize)]
 pub(crate) struct Line {
     device: String,
@@ -18,7 +18,7 @@ pub(crate) struct Line {
     correlation_id: Option<String>,
     priority: u8,
     persistent: bool,
-    /// When it expires: wall clock milliseconds since 1970.
+    /// The expiry time, in milliseconds since the Unix epoch.
     expiry_ms: Option<u64>,
     deliveries: u8,
     /// `QUEUE` or `QUEUE@QMGR`.
@@ -33,7 +33,7 @@ pub(crate) struct Line {
     payload_base64: Option<String>,
 }
 
-/// What `pull` prints of a message that this device got.
+/// Converts a message that `device` received to its JSON form.
 pub(crate) fn line(device: DeviceName, received: &Received) -> Line {
     let Received { uid, deliveries, message, .. } = received;
     let md = &message.descriptor;
@@ -64,7 +64,7 @@ pub(crate) fn line(device: DeviceName, received: &Received) -> Line {
     }
 }
 
-/// None for an id of zeros.
+/// Encodes an id in hexadecimal. Returns `None` if it is all zeros.
 fn hex(id: &[u8]) -> Option<String> {
     let is_none = id.iter().all(|byte| *byte == 0);
     (!is_none).then(|| hex::encode(id))
@@ -90,7 +90,7 @@ fn field(value: &Field) -> Value {
     }
 }
 
-/// Base64 with padding (RFC 4648 4).
+/// Encodes bytes as padded base64 (RFC 4648, section 4).
 pub(crate) fn base64(bytes: &[u8]) -> String {
     const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
@@ -139,7 +139,7 @@ mod tests {
             "properties",
             "payload_base64",
         ];
-        // In this order.
+        // The fields must appear in this order.
         let places: Vec<_> = names.iter().map(|name| text.find(&format!("\"{name}\":")).unwrap()).collect();
         assert!(places.is_sorted(), "{text}");
         for part in ["\"message_id\":null", "ab\"", "\"deliveries\":2", "\"reply_to\":\"R@QM1\"", "\"/w==\""]
@@ -152,7 +152,7 @@ mod tests {
     #[test]
     fn base64_pads() {
         let check = |bytes: &[u8], text: &str| assert_eq!(base64(bytes), text);
-        // RFC 4648 10.
+        // The test vectors of RFC 4648, section 10.
         check(b"", "");
         check(b"f", "Zg==");
         check(b"fo", "Zm8=");

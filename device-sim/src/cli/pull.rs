@@ -1,4 +1,4 @@
-//! `device-sim pull`: takes a device's messages and prints them.
+//! `device-sim pull`: receives a device's messages and prints them.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -13,21 +13,21 @@ use super::DeviceArgs;
 use super::stderr::note;
 use crate::device::{Device, DeviceError, DeviceOptions, Intake, Received, Status};
 
-/// Messages that are marked as used together.
+/// The maximum number of messages marked as used in one write.
 const BATCH: usize = 64;
-/// Messages among which those for a queue are searched.
+/// The number of messages that are searched when `--queue` is given.
 const SEARCHED: u32 = 256;
-/// How long the last confirms may take when messages were printed.
+/// The maximum wait for the final confirms of the printed messages.
 const SETTLE: Duration = Duration::from_secs(5);
-/// The same when there may be messages that stay undecided.
+/// The wait for the final confirms when some messages may remain undecided, so that the device never settles.
 const SETTLE_OTHERS: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Args)]
 pub(super) struct PullArgs {
     #[command(flatten)]
     device: DeviceArgs,
-    /// Print only messages for this queue. Others are kept in --state for a later run. Without --state they are left
-    /// unconfirmed and redelivered, and only the first 256 messages are searched
+    /// Print only messages for this queue. Others are kept in --state for a later run. Without --state they
+    /// are left unconfirmed and redelivered, and only the first 256 messages are searched
     #[arg(long, value_name = "Q")]
     queue: Option<QName>,
     /// Exit after this many messages
@@ -41,7 +41,7 @@ pub(super) struct PullArgs {
     no_confirm: bool,
 }
 
-/// What becomes of a message that is printed.
+/// The action taken on a printed message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fate {
     Stored,
@@ -60,7 +60,8 @@ pub(super) async fn run(args: PullArgs) -> anyhow::Result<ExitCode> {
     let options = args.device.options()?;
     let options = DeviceOptions {
         intake: if fate == Fate::Stored { Intake::Store } else { Intake::Ask },
-        // What is stored for other queues stays there: it is no reason to stop.
+        // With `--wait 0`, do not wait at the gateway. With `--queue`, stored messages for other queues stay
+        // unused, so they must not count towards the limits.
         get_wait: if args.device.wait.is_zero() { Duration::ZERO } else { options.get_wait },
         take_max: args.max.filter(|_| args.queue.is_none()),
         unused_max: if args.queue.is_some() { usize::MAX } else { options.unused_max },
@@ -104,7 +105,7 @@ pub(super) async fn run(args: PullArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// For `--wait 0`: returns the next message until the gateway has no more, or cannot be reached.
+/// Implements `--wait 0`: returns the next message, or `None` once the gateway has no more or is unreachable.
 async fn waiting(device: &mut Device, patience: Duration) -> Result<Option<Received>, DeviceError> {
     let mut status = device.watch();
     let is_drained =
@@ -119,7 +120,8 @@ async fn waiting(device: &mut Device, patience: Duration) -> Result<Option<Recei
     Ok(device.try_next())
 }
 
-/// Reports on standard error when an established connection is lost, and when it is back. Changes that precede `finished` are reported.
+/// Reports on standard error when an established connection is lost, and when it is restored. All status
+/// changes before `finished` are reported.
 async fn report_reconnects(mut status: watch::Receiver<Status>, mut finished: oneshot::Receiver<()>) {
     let (mut was_ready, mut sessions) = (false, 0);
     loop {
@@ -139,7 +141,8 @@ async fn report_reconnects(mut status: watch::Receiver<Status>, mut finished: on
     }
 }
 
-/// Prints what is to be printed. How many that were.
+/// Accepts or rejects the messages that match `--queue`, prints them and marks them as used. Returns the
+/// number printed.
 async fn take(
     args: &PullArgs,
     fate: Fate,
@@ -149,7 +152,7 @@ async fn take(
     let mut used = Vec::new();
     let mut lines = Vec::new();
     for received in &batch {
-        // What an earlier life stored is decided.
+        // A message stored by an earlier run has already been accepted.
         let fate = if received.again { Fate::Stored } else { fate };
         if args.queue.is_some_and(|queue| queue != received.message.queue) {
             continue;
@@ -179,7 +182,7 @@ async fn take(
     Ok(lines.len() as u64)
 }
 
-/// Whether the decision came in time. If not, the message comes again.
+/// Returns whether an accept or reject was in time. If it was not, the message will be redelivered.
 fn passing(outcome: Result<(), DeviceError>) -> Result<bool, DeviceError> {
     match outcome {
         Ok(()) => Ok(true),
@@ -190,7 +193,7 @@ fn passing(outcome: Result<(), DeviceError>) -> Result<bool, DeviceError> {
 
 async fn end(device: Device, fate: Fate, has_others: bool, printed: u64) -> anyhow::Result<()> {
     let status = device.status();
-    // Messages that are not decided never settle.
+    // The device never settles while messages are undecided, so wait only briefly in that case.
     let wait =
         if has_others || fate == Fate::Undecided || status.sessions == 0 { SETTLE_OTHERS } else { SETTLE };
     let is_settled = device.close(wait).await? || wait == SETTLE_OTHERS;
@@ -205,7 +208,7 @@ async fn end(device: Device, fate: Fate, has_others: bool, printed: u64) -> anyh
     Ok(())
 }
 
-/// A reason code by number or name.
+/// Parses a reason code, given as a number or a name.
 fn reason(text: &str) -> Result<Reason, String> {
     let number = text.parse().ok().filter(|number| (1..=9_999).contains(number)).map(Reason);
     number

@@ -1,4 +1,4 @@
-//! `device-sim push`: puts lines as a device.
+//! `device-sim push`: puts each line of standard input as a message from a device.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -16,7 +16,7 @@ use super::stderr::note;
 use crate::device::{Device, DeviceOptions, Flushed, Intake, NewPut, text_message};
 
 const LINE: Kind = Kind::MESSAGE.at_most_mib(4);
-/// Puts that may be open before more lines are read.
+/// The number of unconfirmed puts at which reading of further lines pauses.
 const OPEN_MAX: usize = 256;
 
 #[derive(Debug, Args)]
@@ -37,18 +37,18 @@ pub(super) struct PushArgs {
     non_persistent: bool,
 }
 
-/// A queue, and its queue manager or blank.
+/// A queue name and its queue manager, which may be blank.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Target {
     pub(super) queue: QName,
     pub(super) queue_manager: QMgrName,
 }
 
-/// What became of the puts.
+/// The number of puts by outcome.
 #[derive(Debug, Default)]
 struct Told {
     put: u64,
-    /// Those of an earlier call included.
+    /// The number of confirmed puts, including those left in the outbox by an earlier run.
     taken: u64,
     refused: u64,
     open: usize,
@@ -135,7 +135,7 @@ fn put_of(args: &PushArgs, line: &[u8]) -> NewPut {
     NewPut { queue, queue_manager, message }
 }
 
-/// `QUEUE[@QMGR]`.
+/// Parses `QUEUE[@QMGR]`.
 pub(super) fn target(text: &str) -> Result<Target, String> {
     let (queue, queue_manager) = text.split_once('@').unwrap_or((text, ""));
     let queue = QName::new(queue).map_err(|error| error.to_string())?;

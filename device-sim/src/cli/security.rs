@@ -60,7 +60,7 @@ impl SecurityArgs {
             options.user.clone_from(user);
             options.password = mq.password()?.map(Password::new);
         }
-        // The password alone may be meant for --mq-cert.
+        // A key password alone does not enable TLS for the devices, because it may be meant for `--mq-cert`.
         let has_devices = devices.tls || devices.ca.is_some() || devices.cert.is_some() || cert_dir.is_some();
         Ok(FleetTls {
             devices: has_devices.then(|| devices.files()),

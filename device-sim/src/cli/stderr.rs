@@ -1,18 +1,19 @@
-//! Standard error that never blocks or panics: a thread writes it, and lines that cannot be written are dropped.
+//! Standard error output that never blocks or panics. A background thread writes the lines, and drops those
+//! that cannot be written.
 
 use std::io::{self, Write};
 use std::sync::LazyLock;
 use std::sync::mpsc::{self, Sender, SyncSender};
 use std::time::Duration;
 
-/// Lines that may wait for a slow reader.
+/// The maximum number of lines buffered for a slow reader.
 const BUFFERED_LINES_MAX: usize = 8_192;
-/// How long an exiting process waits for them.
+/// The maximum time that an exiting process waits for buffered lines to be written.
 pub(super) const FLUSH_TIME_MAX: Duration = Duration::from_millis(1_500);
 
 enum Job {
     Write(Vec<u8>),
-    /// The sender is dropped when everything before it is written.
+    /// A flush request. Its sender is dropped once all earlier lines are written.
     Flush(Sender<()>),
 }
 
@@ -30,7 +31,7 @@ static JOBS: LazyLock<SyncSender<Job>> = LazyLock::new(|| {
     jobs
 });
 
-/// The writer of the log. Each write is one line.
+/// The writer for log output. Each write must be one line.
 pub(super) struct Log;
 
 impl Write for Log {
@@ -44,7 +45,7 @@ impl Write for Log {
     }
 }
 
-/// Replaces `eprintln!`.
+/// A non-blocking replacement for `eprintln!`.
 macro_rules! note {
     ($($format:tt)+) => {
         $crate::cli::stderr::line(format!($($format)+))

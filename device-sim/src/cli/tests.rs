@@ -1,4 +1,4 @@
-//! The words of the command line.
+//! Tests of command-line parsing.
 
 use clap::CommandFactory;
 

@@ -1,4 +1,5 @@
-//! The token of one device: from a file or the environment, and never from the command line, which others can see.
+//! Reads a device's token from a file or the environment. It is never taken from the command line, which
+//! other users can see.
 
 use std::path::Path;
 
@@ -9,14 +10,14 @@ use user_input::Kind;
 
 use crate::fleet::Tokens;
 
-/// The token for HELLO; empty if there is none.
+/// Returns the token to send in HELLO, which is empty if none is configured.
 pub(super) fn read(device: DeviceName, file: Option<&Path>) -> anyhow::Result<Bytes> {
     let Some(file) = file else {
         return Ok(std::env::var_os("MQE_DEVICE_TOKEN").unwrap_or_default().into_encoded_bytes().into());
     };
     let text =
         user_input::read(file, Kind::LIST).with_context(|| format!("cannot read {}", file.display()))?;
-    // One word is a token; anything else is a list.
+    // A single word is the token itself. Anything else is a list of names and tokens.
     let alone = text.trim();
     if !alone.is_empty() && !alone.contains(|c: char| c.is_whitespace() || c == ',') && !names(alone, device)
     {
@@ -28,7 +29,8 @@ pub(super) fn read(device: DeviceName, file: Option<&Path>) -> anyhow::Result<By
     })
 }
 
-/// Whether the text is a row for this device with a separator that a token may also contain.
+/// Returns whether `text` is a list row for `device` that uses `;` or `|` as its separator. A bare token may
+/// contain these characters too.
 fn names(text: &str, device: DeviceName) -> bool {
     let name = text.split_once([';', '|']).and_then(|(name, _)| DeviceId::new(name.trim_matches('"')).ok());
     name.is_some_and(|id| id.name() == device)

@@ -1,5 +1,5 @@
-//! The application on a device of a fleet: what it does with messages, and what it tells the books. When the device is
-//! switched on, connected or crashed is for `devices`.
+//! The application on a fleet device: it processes messages, and records them in the run's state. The
+//! `devices` module decides when a device is switched on, connects or crashes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,11 +21,12 @@ pub(super) struct Application {
     shared: Arc<Shared>,
     number: u32,
     injector: Option<Injector>,
-    /// When the device was switched on: the time that a message waited before that is no latency.
+    /// The time when the device was switched on. Time that a message waited before this does not count as
+    /// latency.
     pub(super) since_us: u64,
-    /// Messages that it has put.
+    /// The number of messages that the device has put.
     pub(super) put: u64,
-    /// What the uids stand for; kept by a device that is going to lose its store.
+    /// The message id for each uid. Kept only for a device that will lose its store.
     pub(super) ids: Option<HashMap<Uid, Id>>,
 }
 
@@ -35,19 +36,19 @@ impl Application {
         Self { shared, number, injector, since_us: 0, put: 0, ids: None }
     }
 
-    /// Different messages that the device has handed out.
+    /// Returns the number of distinct messages that the device has delivered to this application.
     pub(super) fn got(&self) -> u64 {
         let withheld = self.injector.as_ref().map_or(0, Injector::lost);
         self.shared.books().ledger.delivered_to(self.number) + withheld
     }
 
-    /// Learns from the store whether puts were made whose call never returned.
+    /// Records puts that reached the store, but whose call was interrupted by a crash.
     pub(super) fn recover(&mut self, content: &Content) -> anyhow::Result<()> {
         let before = self.shared.books().device(self.number).wiped_after.unwrap_or(0);
         self.has_put(before + content.state.next_sequence.0 - 1)
     }
 
-    /// Uses messages, and replies to those that are requests.
+    /// Consumes messages, and replies to those that are requests.
     pub(super) async fn take(&mut self, device: &Client, messages: Vec<Received>) -> anyhow::Result<()> {
         let (replies, put) = self.read(&messages)?;
         let uids: Vec<Uid> = messages.into_iter().map(|message| message.uid).collect();
@@ -56,7 +57,7 @@ impl Application {
         self.has_put(put)
     }
 
-    /// Puts its next messages.
+    /// Puts the device's next `count` messages.
     pub(super) async fn put(&mut self, device: &Client, count: u64) -> anyhow::Result<()> {
         let Self { shared, number, .. } = &*self;
         let queue = shared.options.reply_queue;
@@ -69,8 +70,9 @@ impl Application {
         self.has_put(self.put + count)
     }
 
-    /// The store has died with this in it. What had reached it counts as delivered; the books learn which messages, and
-    /// no others, the protocol now allows to come twice or never (device-protocol.md, "What is promised").
+    /// Handles the loss of the store, which held `content`. Messages that had reached it count as delivered.
+    /// Records exactly which messages the protocol now allows to be duplicated or lost (see "Guarantees" in
+    /// device-protocol.md).
     pub(super) fn lose_store(&mut self, content: &Content) -> anyhow::Result<()> {
         self.recover(content)?;
         let mut unused = Vec::new();
@@ -81,7 +83,8 @@ impl Application {
         let (replies, puts) = self.read(&unused)?;
         let ids = self.ids.take().unwrap_or_default();
         let confirming = match self.shared.protocols.of(self.number) {
-            // MQTT does not answer the last acknowledgement, so the store cannot know which ones arrived.
+            // MQTT has no response to the final acknowledgement, so the store cannot know which ones the
+            // gateway received.
             Speech::Mqtt(_) => ids.into_values().collect(),
             _ => content.state.noted.iter().filter_map(|uid| ids.get(uid).copied()).collect(),
         };
@@ -93,13 +96,14 @@ impl Application {
         self.shared.record(Event::Wiped { device: self.number, puts, confirming, putting })
     }
 
-    /// Books messages. Gives the replies to them, and how many puts there are with those.
+    /// Records the messages as received. Returns their replies, and the total number of puts including these
+    /// replies.
     fn read(&mut self, messages: &[Received]) -> anyhow::Result<(Vec<NewPut>, u64)> {
         let shared = Arc::clone(&self.shared);
         let mut unmarked = shared.books().device(self.number).unmarked.clone();
         let (mut got, mut replies, mut put) = (Vec::new(), Vec::new(), self.put);
         for received @ Received { uid, again, message, .. } in messages {
-            // A queue of another name is number 0, and no message is for that.
+            // An unknown queue name maps to 0, which matches no message.
             let queue = shared.options.queue_number(message.queue).unwrap_or(0);
             let (number, since_us) = (self.number, self.since_us);
             let see = |payload: &[u8]| {
@@ -110,15 +114,16 @@ impl Application {
                 if let Some(ids) = &mut self.ids {
                     ids.insert(*uid, id);
                 }
-                // A request that comes to a second store is not answered a second time.
+                // Do not reply again to a request that is redelivered after the store was lost.
                 let index =
                     u64::from(sequence - 1) * u64::from(shared.options.queues) + u64::from(stream.queue - 1);
                 if message.descriptor.msg_type == MsgType::REQUEST && index >= put {
-                    // With the request's time: its latency is that of the round trip.
+                    // The reply carries the request's timestamp, so that its latency is the round-trip time.
                     replies.extend(received.reply(shared.payload(self.put_id(index), made_us)));
                     put = index + 1;
                 }
-                // The end came between the books and the store. Only what the store had kept is let off, and once.
+                // The device crashed after the message was recorded, but before the store marked it as used.
+                // Excuse this repeat only if it came from the store, and only once.
                 if *again && let Some(place) = unmarked.iter().position(|booked| *booked == id) {
                     unmarked.swap_remove(place);
                     continue;
@@ -135,7 +140,8 @@ impl Application {
         Ok((replies, put))
     }
 
-    /// So many puts are durable on the device: from here on they must arrive.
+    /// Records that `count` puts in total are durable on the device. From now on, the ledger expects them to
+    /// arrive.
     fn has_put(&mut self, count: u64) -> anyhow::Result<()> {
         if count > self.put {
             self.shared.record(Event::Sent((self.put..count).map(|index| self.put_id(index)).collect()))?;
@@ -144,7 +150,7 @@ impl Application {
         Ok(())
     }
 
-    /// Its puts go round its queues.
+    /// Returns the id of the put at `index`. Puts go to the device's queues in round-robin order.
     fn put_id(&self, index: u64) -> Id {
         let queues = u64::from(self.shared.options.queues);
         (

@@ -1,5 +1,5 @@
-//! All that a fleet knows of its run. It changes by events alone, so that the journal of the events brings it back after a
-//! kill of the simulator.
+//! The state of a fleet run. It changes only through events, so replaying the event journal restores it after
+//! the simulator is killed.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -9,72 +9,74 @@ use serde::{Deserialize, Serialize};
 use super::ledger::{Arrival, Ledger, Sighting};
 use super::payload::{Id, Way};
 
-/// Something that happened. Times are microseconds since the start of the run.
+/// A change to the run's state. Times are in microseconds since the start of the run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) enum Event {
-    /// The application on a device got these.
+    /// A device's application received these messages.
     Took { device: u32, got: Vec<Sighting>, at_us: u64 },
-    /// The device's store knows that all of them were used.
+    /// The device's store has marked all received messages as used.
     Used { device: u32 },
-    /// These are in a device's outbox.
+    /// These messages were added to a device's outbox.
     Sent(Vec<Id>),
-    /// A device lost its store, after so many puts in all. It had not seen the answers to these confirms and puts.
+    /// A device lost its store after `puts` puts in total. It had not received the responses to these
+    /// confirms and puts.
     Wiped { device: u32, puts: u64, confirming: Vec<Id>, putting: Vec<Id> },
-    /// An MQ application has a state message of this generation, or is about to remove it.
+    /// An MQ application's state message has this generation. `None` means that the message is about to be
+    /// removed.
     State { application: String, generation: Option<u32> },
-    /// It is about to commit a unit of work.
+    /// An MQ application is about to commit a unit of work.
     Prepared { application: String, work: Work },
-    /// That unit of work is committed.
+    /// The application's prepared unit of work was committed.
     Committed { application: String, at_us: u64 },
-    /// A point of the timeline, and the counters that are no part of the verdict.
+    /// A point of the timeline, with counters that do not affect the verdict.
     Sampled { sample: Sample, counters: BTreeMap<String, u64> },
-    /// The simulator was started again.
+    /// The simulator was restarted.
     Resumed,
 }
 
-/// What a unit of work has done.
+/// The messages that a unit of work put and got.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Work {
     pub(super) sent: Vec<Id>,
     pub(super) got: Vec<Sighting>,
 }
 
-/// How a run stood at some time.
+/// A snapshot of a run at one point in time.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Sample {
-    /// Since the start of the run.
+    /// The time since the start of the run.
     pub seconds: f64,
-    /// Devices that had a session.
+    /// The number of devices with a session.
     pub connected: u64,
-    /// From MQ to devices.
+    /// The statistics for messages from MQ to devices.
     pub down: WaySample,
-    /// From devices to MQ.
+    /// The statistics for messages from devices to MQ.
     pub up: WaySample,
 }
 
-/// How one way stood.
+/// A snapshot of the messages in one direction.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct WaySample {
-    /// Messages that were put and have not arrived: they are stored somewhere on their way.
+    /// The number of messages that were put but have not arrived, and so are stored in transit.
     pub stored: u64,
-    /// Messages that have arrived.
+    /// The number of messages that have arrived.
     pub delivered: u64,
-    /// Median latency of what arrived since the sample before, if anything did.
+    /// The median latency of the messages that arrived since the previous sample, if there were any.
     pub p50_ms: Option<f64>,
-    /// And its 99th percentile.
+    /// The 99th percentile latency of the messages that arrived since the previous sample, if there were any.
     pub p99_ms: Option<f64>,
 }
 
-/// What the application on a device remembers.
+/// The persistent state of a device's application.
 #[derive(Debug, Clone, Default)]
 pub(super) struct DeviceBook {
-    /// Got, and perhaps not marked as used in the store, which may therefore hand them out again.
+    /// Received messages that the store may not have marked as used, and so may deliver again.
     pub(super) unmarked: Vec<Id>,
-    /// If it has lost its first store: how many puts that one made.
+    /// The number of puts made with the device's first store, if that store has been lost.
     pub(super) wiped_after: Option<u64>,
 }
 
-/// What an MQ application remembers.
+/// The persistent state of an MQ application.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ApplicationBook {
     pub(super) generation: Option<u32>,
@@ -87,9 +89,9 @@ pub(super) struct Books {
     pub(super) ledger: Ledger,
     devices: HashMap<u32, DeviceBook>,
     pub(super) applications: HashMap<String, ApplicationBook>,
-    /// By way.
+    /// The latency histograms, indexed by [`Way`].
     pub(super) latency: [Histogram<u64>; 2],
-    /// The same since the last sample.
+    /// The latency histograms since the last sample, indexed by [`Way`].
     recent: [Histogram<u64>; 2],
     pub(super) timeline: Vec<Sample>,
     pub(super) counters: BTreeMap<String, u64>,
@@ -180,7 +182,7 @@ impl Books {
     }
 }
 
-/// Microseconds, up to an hour, three digits.
+/// Creates a histogram for up to an hour in microseconds, with three significant digits.
 #[expect(clippy::expect_used, reason = "1 < 3,600,000,000 and 3 digits are within what a histogram takes")]
 pub(super) fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, 3_600_000_000, 3).expect("the bounds are fixed")

@@ -1,4 +1,5 @@
-//! The timeline of a run as a picture: stored, delivered, connected and latency, one above the other over the same time.
+//! Draws a run's timeline as stacked charts with a common time axis: stored messages, delivered messages,
+//! connected devices and latency.
 
 use plotters::coord::Shift;
 use plotters::coord::ranged1d::{AsRangedCoord, ValueFormatter};
@@ -10,7 +11,8 @@ use super::report::Report;
 
 const SIZE: (u32, u32) = (1_000, 1_050);
 const FONT: &str = "sans-serif";
-/// Of the palette by Okabe and Ito, which the colour-blind tell apart too. By way.
+/// The colours of the two directions, indexed by [`Way`]. They are from the Okabe-Ito palette, which suits
+/// colour-blind readers.
 const WAYS: [RGBColor; 2] = [RGBColor(0, 114, 178), RGBColor(213, 94, 0)];
 const DEVICES: RGBColor = RGBColor(0, 158, 115);
 const GREY: RGBColor = RGBColor(90, 90, 90);
@@ -19,12 +21,12 @@ type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 
 struct Line {
     style: ShapeStyle,
-    /// The samples that have a value: an interval without deliveries has no latency.
+    /// The samples that have a value. An interval without deliveries has no latency.
     points: Vec<(f64, f64)>,
 }
 
 impl Report {
-    /// The timeline as an SVG document.
+    /// Renders the timeline as an SVG document.
     pub fn chart(&self) -> anyhow::Result<String> {
         let mut svg = String::new();
         self.draw(SVGBackend::with_string(&mut svg, SIZE).into_drawing_area())?;
@@ -66,7 +68,7 @@ impl Report {
             ("Latency in ms: median", self.lines(2, |way| way.p50_ms)),
             ("Latency in ms: 99th percentile", self.lines(2, |way| way.p99_ms)),
         ];
-        // One scale for both, so that they can be compared.
+        // Use one scale for both charts, so that they can be compared.
         let all = || latencies.iter().flat_map(|(_, lines)| values(lines));
         let highest = all().fold(1.0, f64::max);
         let lowest = all().fold(highest / 2.0, f64::min).max(0.001);
@@ -108,7 +110,7 @@ impl Report {
         Ok(())
     }
 
-    /// A line for each way that was played.
+    /// Returns a line for each direction that the run used.
     fn lines(&self, width: u32, value: fn(&WaySample) -> Option<f64>) -> Vec<Line> {
         let line = |way: Way| {
             let style = WAYS[way as usize].stroke_width(width);

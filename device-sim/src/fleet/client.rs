@@ -1,7 +1,8 @@
-//! One life of a fleet's device, in any protocol.
+//! A fleet device's client for any protocol. A client lasts from the device's startup until it crashes or is
+//! switched off.
 //!
-//! A native device is the library's. MQTT and HTTP devices keep their inbox, outbox and protocol state in the same store, so
-//! crashes and lost stores test them in the same way.
+//! A native device uses the device library. MQTT and HTTP devices keep their inbox, outbox and protocol state
+//! in the same kind of store, so crashes and lost stores test them in the same way.
 
 mod http;
 mod mqtt;
@@ -34,7 +35,7 @@ pub(super) enum Client {
 }
 
 impl Client {
-    /// Starts to connect.
+    /// Creates the client and starts connecting in the background.
     pub(super) fn open(
         speech: Speech,
         id: DeviceId,
@@ -97,7 +98,7 @@ impl Client {
             Self::Standard { endpoint, .. } => endpoint,
         };
         let count = puts.len();
-        // Only the application adds puts, so the number cannot change before the write.
+        // Only the application adds puts, so the next sequence number cannot change before the write.
         let first = endpoint.read(|state| state.next_sequence.0).await;
         let puts = (first..).zip(puts).map(|(sequence, NewPut { queue, queue_manager, message })| {
             let put =
@@ -117,7 +118,7 @@ impl Client {
         }
     }
 
-    /// Stops at once, without a word to the gateway.
+    /// Stops immediately, without notifying the gateway.
     pub(super) async fn crash(self) {
         match self {
             Self::Native(device) => device.crash().await,
@@ -126,7 +127,7 @@ impl Client {
     }
 }
 
-/// What the connections of an MQTT or HTTP device share with its application.
+/// The state that an MQTT or HTTP device's connections share with its application.
 pub(super) struct Endpoint {
     id: DeviceId,
     options: DeviceOptions,
@@ -134,16 +135,17 @@ pub(super) struct Endpoint {
     store: Mutex<Store>,
     handed: mpsc::UnboundedSender<Received>,
     status: watch::Sender<Status>,
-    /// Says that the outbox has grown.
+    /// Notified when a put is added to the outbox.
     put: Notify,
     connections: AtomicU64,
-    /// Selects from a list of addresses, and advances when a connection fails.
+    /// The index into the list of addresses. It advances when a connection fails.
     node: AtomicUsize,
     /// See [`FleetProtocols::timeout`](super::FleetProtocols::timeout).
     timeout: Option<Duration>,
 }
 
-/// A connection runs until it fails. A [`DeviceError`] or [`StateError`] ends the device, and anything else is retried.
+/// The result of a connection, which runs until it fails. A [`DeviceError`] or [`StateError`] is fatal for
+/// the device, and any other error is retried.
 type Broken = anyhow::Result<std::convert::Infallible>;
 
 impl Endpoint {
@@ -153,7 +155,7 @@ impl Endpoint {
             let began = time::Instant::now();
             let node = self.node.load(Ordering::Relaxed);
             let Err(error) = connection().await;
-            // An HTTP device's other connection may have moved on already.
+            // An HTTP device's other connection may already have advanced the index.
             self.node.fetch_max(node + 1, Ordering::Relaxed);
             let error = match error
                 .downcast::<StateError>()
@@ -213,7 +215,8 @@ impl Endpoint {
         self.write(vec![Entry::Record(record)]).await
     }
 
-    /// Stores a message and hands it to the application. `uid` stays noted until it is forgotten.
+    /// Stores a message and passes it to the application. `uid` remains in the store's `noted` set until the
+    /// protocol releases it.
     async fn keep(&self, uid: Uid, message: DeviceMessage) -> Result<(), StateError> {
         self.record(DeviceRecord::Noted {
             uid,
@@ -222,7 +225,7 @@ impl Endpoint {
         })
         .await?;
         add(&self.options.counts.stored, 1);
-        // The application outlives this task.
+        // The send cannot fail, because the application outlives this task.
         let _ = self.handed.send(Received { uid, deliveries: 1, again: false, message });
         Ok(())
     }
@@ -233,14 +236,15 @@ impl Endpoint {
         self.record(DeviceRecord::PutDecided { sequence }).await
     }
 
-    /// The gateway has heard all that the device has said so far.
+    /// Updates the `settled` status. Call this when the gateway has received everything that the device has
+    /// sent.
     async fn caught_up(&self) {
         let store = self.store.lock().await;
         let state = &store.content().state;
         self.status.send_modify(|status| status.settled = state.outbox.is_empty() && state.noted.is_empty());
     }
 
-    /// The device counts as connected until the guard is dropped.
+    /// Marks the device as connected until the returned guard is dropped.
     fn session(&self) -> Session<'_> {
         add(&self.options.counts.sessions, 1);
         self.status.send_modify(|status| (status.ready, status.trouble) = (true, None));

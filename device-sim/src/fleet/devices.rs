@@ -1,5 +1,5 @@
-//! The devices of a fleet: each takes turns on the connections that there are, until it has got and put all; and in
-//! the end has a last look, whether something comes that it has got before.
+//! Runs the devices of a fleet. They share the available connections until each has received and put all of
+//! its messages. Finally, each connects once more to check that no message is delivered again.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,20 +23,21 @@ use super::payload::Way;
 use super::protocols::Speech;
 use super::shared::Shared;
 
-/// How long a GET waits at the gateway.
+/// The time that a GET waits at the gateway.
 const GET_WAIT: Duration = Duration::from_secs(30);
-/// A device for which nothing comes leaves its connection to another one after so long, if there are too few.
+/// The idle time after which a device yields its connection, if there are fewer connections than devices.
 const IDLE: Duration = Duration::from_millis(500);
-/// Longest life of a device that is to crash after a message.
+/// The maximum delay between a message and the crash that it triggers.
 const CRASH_WITHIN_US: u64 = 20_000;
-/// Puts without an answer beyond which a device waits.
+/// The number of unconfirmed puts at which a device stops putting.
 const OPEN_PUTS_MAX: usize = 64;
-/// Puts made at once, where they are not to come steadily.
+/// The number of puts per batch, unless the arrival pattern is steady.
 const PUTS: u64 = 16;
-/// Devices that have their last look at a time: it is a check, not a second storm.
+/// The maximum number of devices that run their final check at once, so that it does not become a second
+/// connection storm.
 const LOOKS_MAX: usize = 1_000;
 
-/// Runs all devices to their end.
+/// Runs all devices to completion.
 pub(super) async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
     let options = &shared.options;
     while shared.progress.put.load(Ordering::Relaxed) < options.devices_after {
@@ -52,7 +53,7 @@ pub(super) async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
         });
     }
     let players = join(devices, &shared.progress.devices_done).await?;
-    // Nothing more is on its way: what now comes, comes twice.
+    // Nothing is in transit now, so any message that still arrives is a duplicate.
     let turns = Arc::new(Semaphore::new(options.connections.min(LOOKS_MAX)));
     let mut looks = JoinSet::new();
     for player in players {
@@ -73,7 +74,7 @@ async fn join(mut tasks: JoinSet<anyhow::Result<Player>>, done: &AtomicU64) -> a
     Ok(players)
 }
 
-/// A device over all of its lives.
+/// A simulated device, whose state here outlives its crashes and reconnects.
 struct Player {
     shared: Arc<Shared>,
     name: DeviceName,
@@ -84,27 +85,27 @@ struct Player {
     random: StdRng,
     application: Application,
     is_connected: bool,
-    /// When it began to connect.
+    /// The time when the device started to connect.
     connecting_since: Instant,
-    /// It loses its store when it has got and put so many.
+    /// The number of messages received and put after which the device loses its store.
     wipe_at: Option<u64>,
-    /// When its next puts are due.
+    /// The time when the device's next puts are due.
     put_at: Option<Instant>,
 }
 
-/// What a device connects for.
+/// The purpose of a device's connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Aim {
-    /// To get and put all of its messages.
+    /// Receive and put all of the device's messages.
     All,
-    /// Until a GET brings nothing.
+    /// Check for duplicates, until a GET returns nothing.
     LastLook,
 }
 
-/// How a life of a device ended.
+/// The reason why a device went offline.
 enum Turn {
     Done,
-    /// It is switched off, or leaves its connection to others, for at least so long.
+    /// The device is switched off, or yields its connection to others, for at least this time.
     Away(Duration),
     Crash,
 }
@@ -139,15 +140,15 @@ impl Player {
         })
     }
 
-    /// Waits for the time at which it first connects.
+    /// Waits until the device is due to connect for the first time.
     async fn switch_on(&mut self) {
         let shared = &self.shared;
         if !self.random.random_bool(shared.options.online) {
-            // The sender lives as long as `shared`.
+            // The wait cannot fail, because the sender lives as long as `shared`.
             let _ = shared.all_put.subscribe().wait_for(|all_put| *all_put).await;
         }
         let at = match shared.options.connect {
-            // Each has a cycle of its own.
+            // Each device starts at a random phase of the duty cycle.
             Pattern::Duty { on, off } => Instant::now() + (on + off).mul_f64(self.random.random()),
             Pattern::Storm | Pattern::Steady(_) => shared.connect_at(),
         };
@@ -158,7 +159,8 @@ impl Player {
     async fn play(mut self, turns: &Semaphore, aim: Aim) -> anyhow::Result<Self> {
         loop {
             let turn_of = turns.acquire().await.context("the fleet has stopped")?;
-            // Boxed: most of a large fleet waits for its turn, and should be small meanwhile.
+            // Box the future to keep waiting tasks small, because most of a large fleet is waiting for a
+            // connection.
             let turn = Box::pin(self.live(aim)).await;
             drop(turn_of);
             match turn.with_context(|| format!("device {}", self.name))? {
@@ -171,7 +173,7 @@ impl Player {
         }
     }
 
-    /// From the opening of its store to the moment at which its power goes.
+    /// Runs the device from opening its store until it loses power.
     async fn live(&mut self, aim: Aim) -> anyhow::Result<Turn> {
         let mut store = self.disk.open()?;
         self.application.recover(store.content())?;
@@ -201,7 +203,8 @@ impl Player {
     }
 
     async fn work(&mut self, device: &mut Client, kept: usize, aim: Aim) -> anyhow::Result<Turn> {
-        // What the store has kept is taken together: the books forget together what may be among it.
+        // Consume all messages left in the store as one batch, because the run's state clears its list of
+        // excusable repeats all at once.
         let mut messages = Vec::new();
         while messages.len() < kept {
             messages.push(device.next().await?);
@@ -240,7 +243,8 @@ impl Player {
             if may_put && self.put_at.is_none() {
                 self.put_at = Some(shared.put_at(Way::Up, to_put as u32));
             }
-            // Looked at after the status: whatever came before that is here.
+            // Check the inbox after reading the status, so that every message that arrived before the status
+            // is visible.
             let first = device.try_next();
             if first.is_none() && has_all && status.settled {
                 return Ok(Turn::Done);
@@ -276,7 +280,7 @@ impl Player {
         let route = self.route();
         let (fleet, timeout) = (&self.shared.options, self.shared.protocols.timeout);
         let defaults = DeviceOptions::new(fleet.gateway.clone(), self.name);
-        // A long poll hides silence.
+        // Keep HTTP polls no longer than the timeout, because a long poll would hide an unresponsive gateway.
         let get_wait = timeout.filter(|_| self.speech == Speech::Http).unwrap_or(GET_WAIT).min(GET_WAIT);
         DeviceOptions {
             connect_timeout: timeout.unwrap_or(defaults.connect_timeout),
@@ -288,7 +292,7 @@ impl Player {
         }
     }
 
-    /// Some connections go through the proxy.
+    /// Returns a route that sends a fraction of the connections through the fault-injection proxy.
     fn route(&mut self) -> Route {
         let (Shared { protocols, options, proxies, .. }, listener) = (&*self.shared, self.speech.listener());
         let gateway = protocols.listeners(&options.gateway)[listener].to_owned();
@@ -317,7 +321,7 @@ impl Player {
     }
 }
 
-/// All messages that are there, as soon as one is.
+/// Waits for a message, and returns it with all others that are available.
 async fn waiting(device: &mut Client, mut first: Option<Received>) -> Result<Vec<Received>, DeviceError> {
     if first.is_none() {
         first = Some(device.next().await?);

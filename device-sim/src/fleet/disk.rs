@@ -1,8 +1,10 @@
-//! The store of a fleet's device: the library's groups, in a file of the device's own or in memory.
+//! The store of a fleet device. It writes the device library's record groups to one file per device, or to
+//! memory.
 //!
-//! The library's `FileStore` holds two descriptors and syncs every write. Ten thousand of those would use up the descriptors
-//! that the sockets need, and would measure the simulator's disk instead of the gateway. This one opens its file for each
-//! write and never syncs, which is enough to outlive a kill of the simulator.
+//! The library's `FileStore` holds two file descriptors and syncs every write. Ten thousand of those would
+//! exhaust the descriptors that the sockets need, and would measure the simulator's disk instead of the
+//! gateway. This store opens its file for each write and never syncs, which is enough to survive a kill of
+//! the simulator.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -16,25 +18,26 @@ use tokio::task::yield_now;
 
 use super::shared::lock;
 
-/// A log is written anew when it has grown to four times its length at the last time, and by this.
+/// The log is compacted when it exceeds four times its length after the last compaction, plus this many
+/// bytes.
 const SLACK_BYTES: usize = 32 * 1024;
 
-/// What outlives a crash of the device.
+/// The storage that survives a device crash.
 #[derive(Debug, Clone)]
 pub(super) enum Disk {
     Memory(Arc<Mutex<Vec<u8>>>),
     File(PathBuf),
 }
 
-/// The store of one life of a device.
+/// An open store, which lasts until the device crashes or is switched off.
 #[derive(Debug)]
 pub(super) struct Store {
     disk: Disk,
     content: Content,
     length: usize,
     compacted: usize,
-    /// It dies with [`StateError::Failed`] at the worst moment: when it has kept so many messages or outcomes of puts, and
-    /// before the gateway hears of the last of them.
+    /// The number of messages or put outcomes to store before failing with [`StateError::Failed`]. The
+    /// failure comes at the worst moment: after a write, but before the gateway is notified of it.
     pub(super) dies_after: Option<u64>,
 }
 
@@ -87,7 +90,8 @@ impl DeviceStore for Store {
     }
 
     async fn write(&mut self, entries: Vec<Entry>) -> Result<(), StateError> {
-        // A crash of the device can come before the write, and between the write and its answer.
+        // Yield here and after the write, so that the device can crash before the write or before its result
+        // is returned.
         yield_now().await;
         let group = encoded(&entries);
         self.disk.append(&group)?;

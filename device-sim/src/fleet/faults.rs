@@ -1,4 +1,4 @@
-//! Which faults a fleet makes: `cut=0.1,crash=0.01`.
+//! The faults that a fleet injects, parsed from text such as `cut=0.1,crash=0.01`.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -9,41 +9,42 @@ use serde::Serialize;
 
 use crate::proxy::{Cut, Fault};
 
-/// The longest stall of a connection.
+/// The maximum duration of a connection stall.
 const STALL_MS_MAX: u64 = 3_000;
 
-/// Faults; all but `kill` are fractions.
+/// The faults to inject. All fields except `kill` are fractions from 0 to 1.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize)]
 pub struct Faults {
-    /// Of the connections: those that are cut at some byte.
+    /// The fraction of connections that are closed at a random byte.
     pub cut: f64,
-    /// Of the connections: those that stand still at some byte, for up to three seconds.
+    /// The fraction of connections that stall at a random byte, for up to three seconds.
     pub stall: f64,
-    /// Of the connections: those that are read slowly.
+    /// The fraction of connections that are read slowly.
     pub slow: f64,
-    /// Of the connections: those on which every confirm comes again, at once and later.
+    /// The fraction of connections on which every confirm is repeated, both immediately and later.
     pub reconfirm: f64,
-    /// Of the messages that a device gets or puts: those after which it crashes.
+    /// The fraction of received or put messages after which the device crashes.
     pub crash: f64,
-    /// Of the devices: those that lose their store, once.
+    /// The fraction of devices that lose their store once.
     pub wipe: f64,
-    /// How often the simulator itself is ended without warning. That is done by the program, not by [`super::run`].
+    /// The number of times that the simulator itself is killed. The `device-sim` program injects this fault;
+    /// [`super::run`] does not.
     pub kill: u32,
 }
 
-/// What is wrong with a specification of faults.
+/// An error in a fault specification.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FaultsError {
-    /// No fault of that name.
+    /// The fault name is unknown.
     #[error("unknown fault {0:?}; expected cut, stall, slow, reconfirm, crash, wipe, all or kill")]
     Name(String),
-    /// No fraction.
+    /// The value is not a fraction from 0 to 1.
     #[error("{0} is not a fraction from 0 to 1")]
     Fraction(String),
-    /// No count.
+    /// The value of `kill` is not a whole number.
     #[error("{0} is not a whole number of kills")]
     Count(String),
-    /// More faulty connections than connections.
+    /// The connection faults add up to more than 1.
     #[error(
         "cut, stall, slow and reconfirm must add up to at most 1, because a connection has at most one of these faults"
     )]
@@ -51,12 +52,12 @@ pub enum FaultsError {
 }
 
 impl Faults {
-    /// The fraction of connections that have a fault.
+    /// Returns the fraction of connections that have a fault.
     pub(super) fn of_links(&self) -> f64 {
         self.cut + self.stall + self.slow + self.reconfirm
     }
 
-    /// The fault of a connection that has one.
+    /// Chooses the fault for a faulty connection.
     pub(super) fn of_link(&self, seed: u64, connection: u64) -> Fault {
         let mut random = StdRng::seed_from_u64(seed.wrapping_add(connection).rotate_left(32));
         let drawn = random.random::<f64>() * self.of_links();

@@ -1,5 +1,6 @@
-//! The application that reads what devices put: units of work; what a unit brought counts when it is committed. Each
-//! connection reads what every `mq_connections`th device put, so that it sees the order.
+//! The MQ application that reads the devices' puts in units of work. Messages count as received when their
+//! unit commits. Each connection reads the puts of every `mq_connections`th device, so that it can verify
+//! their order.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,14 +16,14 @@ use super::payload::Way;
 use super::shared::Shared;
 use super::units::{Failed, Open, Units, by_correl_id};
 
-/// How long a get waits for the first message of a unit.
+/// The time that a get waits for the first message of a unit of work.
 const WAIT: Duration = Duration::from_millis(500);
-/// Pause before a unit of work that was backed out is tried again.
+/// The delay before a backed-out unit of work is retried.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Bytes of a message beyond the wanted ones.
+/// The extra buffer space for a message's label, beyond the configured message size.
 const LABEL_BYTES_MAX: usize = 1024;
 
-/// Reads until all has come that was put, the devices are done, and nothing more comes.
+/// Reads until the devices are done, all expected messages have arrived and the queue is empty.
 pub(super) async fn run(shared: Arc<Shared>, worker: u32) -> anyhow::Result<()> {
     let queue = shared.options.get_state_queue;
     let mut units = Units::start(Arc::clone(&shared), queue, format!("get {worker}")).await?;
@@ -44,7 +45,7 @@ pub(super) async fn run(shared: Arc<Shared>, worker: u32) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// One unit of work, and how many it got; with nothing it is backed out.
+/// Runs one unit of work and returns the number of messages it got. An empty unit is backed out.
 async fn attempt(shared: &Shared, worker: u32, units: &mut Units) -> Result<usize, Failed> {
     units.begin().await?;
     let options = &shared.options;
@@ -73,12 +74,13 @@ async fn attempt(shared: &Shared, worker: u32, units: &mut Units) -> Result<usiz
         0 => units.back_out().await?,
         _ => units.commit(Work { got, ..Work::default() }).await?,
     }
-    // After a wait in vain, the places that are still taken belong to puts that are delayed or lost with a device's store.
+    // If the wait timed out, release all capacity. The permits still held belong to puts that are delayed or
+    // were lost with a device's store.
     shared.room.give_back(if count == 0 { usize::MAX } else { count });
     Ok(count)
 }
 
-/// Returns MAXDEPTH, if the queue has one and the user may inquire it.
+/// Returns the queue's MAXDEPTH, if it has one and the user is authorized to inquire.
 async fn max_depth(connection: &mut Connection, od: Mqod) -> Option<usize> {
     let handle = connection.open(od, OpenOptions::INQUIRE).await.ok()?.handle;
     let inquired = connection.inquire(handle, vec![Selector::IA_MAX_Q_DEPTH], 0).await.ok()?;

@@ -1,5 +1,5 @@
-//! The self-test's faults: between a device and its application one message is lost, one doubled, and two are swapped.
-//! The ledger must find each, and nothing else.
+//! The self-test's faults. Between the devices and their applications, one message is dropped, one is
+//! duplicated and two are swapped. The ledger must find exactly these faults.
 
 use bytes::Bytes;
 
@@ -10,7 +10,7 @@ const LOST: (u32, u32) = (1, 2);
 const DOUBLED: (u32, u32) = (2, 2);
 const SWAPPED: (u32, u32) = (3, 2);
 
-/// The faults of one device.
+/// The self-test's fault injector for one device.
 #[derive(Debug, Default)]
 pub(super) struct Injector {
     held: Option<Bytes>,
@@ -18,12 +18,12 @@ pub(super) struct Injector {
 }
 
 impl Injector {
-    /// How many it has kept from the application for good.
+    /// Returns the number of messages that were dropped.
     pub(super) fn lost(&self) -> u64 {
         self.lost
     }
 
-    /// What the application gets in place of this.
+    /// Returns the payloads to deliver to the application in place of `payload`.
     pub(super) fn pass(&mut self, payload: Bytes) -> Vec<Bytes> {
         let Ok(Label { stream: Stream { way: Way::Down, device, queue: 1 }, sequence, .. }) =
             Label::read(&payload)
@@ -40,13 +40,13 @@ impl Injector {
                 self.held = Some(payload);
                 Vec::new()
             }
-            // Behind the one after it.
+            // Deliver a held message after its successor.
             _ => [Some(payload), self.held.take()].into_iter().flatten().collect(),
         }
     }
 }
 
-/// Whether the ledger has found them.
+/// Returns whether the ledger found exactly the injected faults.
 pub(super) fn are_found(account: &Account) -> bool {
     let id = |(device, sequence)| vec![format!("{}/{sequence}", Stream { way: Way::Down, device, queue: 1 })];
     account.lost.ids == id(LOST)

@@ -1,5 +1,6 @@
-//! The journal of a run, `fleet.jsonl` in its state directory: a head, then one event a line. It is written and not synced:
-//! it outlives a kill of the simulator, not a power cut of its machine. It is emptied when the run is over.
+//! A run's journal, `fleet.jsonl` in its state directory: a header line, then one event per line. It is never
+//! synced, so it survives a kill of the simulator but not a power failure. It is emptied when the run
+//! completes.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, BufRead, BufReader, Write};
@@ -11,15 +12,15 @@ use serde_json::Value;
 
 use super::books::Books;
 
-/// Which run it is.
+/// The journal's first line, which identifies the run.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Head {
-    /// Names the run in every payload.
+    /// The run id, which every payload contains.
     pub(super) run: u64,
     pub(super) seed: u64,
-    /// Its start, in microseconds since 1970.
+    /// The start of the run, in microseconds since the Unix epoch.
     pub(super) begun_us: u64,
-    /// The options that must stay as they are.
+    /// The options that must not change when the run is resumed.
     pub(super) shape: Value,
 }
 
@@ -27,12 +28,12 @@ pub(super) struct Head {
 pub(super) struct Journal {
     file: File,
     path: PathBuf,
-    /// Where the devices of this run have their stores.
+    /// The directory that holds the stores of this run's devices.
     pub(super) stores: PathBuf,
 }
 
 impl Journal {
-    /// Goes on with the run that was left unfinished in the directory, or else begins the new one.
+    /// Resumes the unfinished run in `directory`, or starts the run `new` if there is none.
     pub(super) fn open(directory: &Path, new: Head) -> anyhow::Result<(Self, Head, Books)> {
         let path = directory.join("fleet.jsonl");
         fs::create_dir_all(directory)?;
@@ -69,14 +70,14 @@ impl Journal {
         self.file.write_all(&line).with_context(|| format!("cannot write {}", self.path.display()))
     }
 
-    /// The run is over: the directory is free for the next.
+    /// Removes a completed run's state, so that the directory can be reused.
     pub(super) fn finish(self) -> io::Result<()> {
         self.file.set_len(0)?;
         fs::remove_dir_all(&self.stores)
     }
 }
 
-/// Reads all whole lines, and cuts off one that a kill has torn.
+/// Replays all complete lines, and truncates a final line that was torn by a kill.
 fn read(file: &File) -> anyhow::Result<Option<(Head, Books)>> {
     let (mut reader, mut line) = (BufReader::new(file), Vec::new());
     let (mut found, mut length): (Option<(Head, Books)>, u64) = (None, 0);

@@ -1,5 +1,6 @@
-//! The ledger: what the applications put, and what the applications got, by number and checksum. It shares no filter
-//! with the device library or the gateway, and knows nothing of them.
+//! The ledger compares the messages that applications put with those they received, by sequence number and
+//! checksum. It is independent of the device library and the gateway, and shares no duplicate filter with
+//! them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,29 +8,29 @@ use serde::{Deserialize, Serialize};
 
 use super::payload::{Id, Label, Stream, Unreadable, Way};
 
-/// The ledger of a run.
+/// The record of all messages put and received in a run.
 #[derive(Debug)]
 pub struct Ledger {
     run: u64,
     streams: BTreeMap<Stream, Book>,
     foreign: u64,
     damaged: u64,
-    /// Messages that came where they do not belong.
+    /// The messages that arrived at the wrong destination.
     astray: Vec<Id>,
-    /// Sums of the books, by way.
+    /// The totals over all streams, here and in `delivered`, indexed by [`Way`].
     sent: [u64; 2],
     delivered: [u64; 2],
     may_repeat: BTreeSet<Id>,
-    /// Those that may be lost and have not come.
+    /// The messages that are allowed to be lost and have not arrived.
     may_lose: BTreeSet<Id>,
-    /// Devices that were promised each message at least once.
+    /// The devices that are guaranteed only at-least-once delivery.
     at_least_once: BTreeSet<u32>,
 }
 
-/// What an application sees in a message.
+/// The classification of a received message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Sighting {
-    /// One of this run's, where it belongs, and when it was made.
+    /// A correctly routed message of this run, with its creation time.
     Message(Id, u64),
     Astray(Id),
     Foreign,
@@ -37,7 +38,8 @@ pub(super) enum Sighting {
 }
 
 impl Sighting {
-    /// Of a message that came as one of `way` for `device` on `queue`, where the application knows that.
+    /// Classifies a received payload. `way`, `device` and `queue` say where it arrived, as far as the
+    /// application knows.
     pub(super) fn of(run: u64, payload: &[u8], way: Way, device: Option<u32>, queue: Option<u32>) -> Self {
         let label = match Label::read(payload) {
             Ok(label) if label.run == run => label,
@@ -52,7 +54,7 @@ impl Sighting {
         if is_astray { Self::Astray(label.id()) } else { Self::Message(label.id(), label.made_us) }
     }
 
-    /// Its latency counts from this time at the earliest.
+    /// Moves the start of the latency measurement to no earlier than `since_us`.
     pub(super) fn not_before(self, since_us: u64) -> Self {
         match self {
             Self::Message(id, made_us) => Self::Message(id, made_us.max(since_us)),
@@ -65,70 +67,73 @@ impl Sighting {
     }
 }
 
-/// One sequence of messages.
+/// The ledger's record for one stream of messages.
 #[derive(Debug, Default)]
 struct Book {
-    /// Put for certain: 1 to this.
+    /// The highest sequence number known to have been put. All lower ones were put too.
     sent: u32,
-    /// How often each came, by place; a byte is enough to tell one from more.
+    /// The arrival count of each message, in sequence order. A saturating byte is enough to detect
+    /// duplicates.
     came: Vec<u8>,
     distinct: u32,
-    /// The highest that came.
+    /// The highest sequence number that has arrived.
     highest: u32,
-    /// Those whose first arrival was behind a later one.
+    /// The messages that first arrived after a later message.
     late: Vec<u32>,
 }
 
-/// What an arrival is.
+/// The ledger's classification of an arrival.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Arrival {
-    /// The first of this message, made so many microseconds after the run's begin.
+    /// The message arrived for the first time.
     First {
-        /// When it was made.
+        /// The message's creation time, in microseconds since the start of the run.
         made_us: u64,
     },
-    /// It came before.
+    /// The message is a duplicate.
     Again,
-    /// It came where it does not belong.
+    /// The message arrived at the wrong destination.
     Astray,
-    /// It is none of this run's.
+    /// The message does not belong to this run.
     Foreign,
-    /// It is changed.
+    /// The message is corrupted.
     Damaged,
 }
 
-/// What a ledger says of one way.
+/// The ledger's results for one direction.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Account {
-    /// Messages that were put, in committed units of work or confirmed.
+    /// The number of messages whose put was committed or confirmed.
     pub sent: u64,
-    /// Different ones of them that came.
+    /// The number of distinct messages that arrived.
     pub delivered: u64,
-    /// Put and not come.
+    /// Messages that were put but never arrived.
     pub lost: Findings,
-    /// Come more than once.
+    /// Messages that arrived more than once.
     pub duplicated: Findings,
-    /// Come first behind a later one of the same device and queue.
+    /// Messages that first arrived after a later message for the same device and queue.
     pub reordered: Findings,
-    /// Come, and never put for certain.
+    /// Messages that arrived although their put was never committed or confirmed.
     pub phantom: Findings,
-    /// Come a second time to a device that lost its store before their confirm was answered. The protocol allows it.
+    /// Messages that were redelivered to a device that lost its store before it received the response to
+    /// their confirm. The protocol allows this.
     pub delivered_to_both: Findings,
-    /// Gone with the store of the device that put them, before the gateway had taken them. Nothing can prevent it.
+    /// Messages that were lost with the sending device's store before the gateway had accepted them. This
+    /// cannot be prevented.
     pub gone_with_store: Findings,
 }
 
-/// Messages, by id: `down/device 1/queue 1/7`.
+/// A list of messages, by ids such as `down/device 1/queue 1/7`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Findings {
-    /// How many.
+    /// The number of messages.
     pub count: u64,
-    /// Which.
+    /// The ids of the messages.
     pub ids: Vec<String>,
 }
 
 impl Ledger {
-    /// An empty one.
+    /// Creates an empty ledger for the run with this id.
     pub fn new(run: u64) -> Self {
         Self {
             run,
@@ -144,37 +149,38 @@ impl Ledger {
         }
     }
 
-    /// The messages of this sequence up to this one are put for certain.
+    /// Records that the messages of `stream` up to `sequence` have definitely been put.
     pub fn sent(&mut self, stream: Stream, sequence: u32) {
         let book = self.streams.entry(stream).or_default();
         self.sent[stream.way as usize] += u64::from(sequence.saturating_sub(book.sent));
         book.sent = book.sent.max(sequence);
     }
 
-    /// This message may come one more time: see [`Account::delivered_to_both`].
+    /// Allows this message to arrive one extra time. See [`Account::delivered_to_both`].
     pub fn may_repeat(&mut self, id: Id) {
         self.may_repeat.insert(id);
     }
 
-    /// The messages to and from this device may come any number of times, as at QoS 1.
+    /// Allows messages to and from this device to arrive any number of times, as at QoS 1.
     pub(super) fn allow_repeats(&mut self, device: u32) {
         self.at_least_once.insert(device);
     }
 
-    /// How many repeats [`Ledger::allow_repeats`] has excused.
+    /// Returns the number of duplicates that [`Ledger::allow_repeats`] has allowed.
     pub(super) fn allowed_repeats(&self) -> u64 {
         let books = self.streams.iter().filter(|(stream, _)| self.at_least_once.contains(&stream.device));
         books.flat_map(|(_, book)| &book.came).map(|times| u64::from(times.saturating_sub(1))).sum()
     }
 
-    /// This message need not come: see [`Account::gone_with_store`].
+    /// Allows this message to be lost. See [`Account::gone_with_store`].
     pub fn may_lose(&mut self, id @ (stream, sequence): Id) {
         if self.streams.get(&stream).is_none_or(|book| book.times(sequence) == 0) {
             self.may_lose.insert(id);
         }
     }
 
-    /// An application got a message, as one of `way` for `device` on `queue`, where it knows that.
+    /// Records that an application received `payload`. `way`, `device` and `queue` say where it arrived, as
+    /// far as the application knows.
     pub fn arrived(&mut self, payload: &[u8], way: Way, device: Option<u32>, queue: Option<u32>) -> Arrival {
         self.book(Sighting::of(self.run, payload, way, device, queue))
     }
@@ -204,46 +210,46 @@ impl Ledger {
         }
     }
 
-    /// How many different messages came to a device.
+    /// Returns the number of distinct messages delivered to a device.
     pub fn delivered_to(&self, device: u32) -> u64 {
         let queue = |queue| Stream { way: Way::Down, device, queue };
         self.streams.range(queue(0)..=queue(u32::MAX)).map(|(_, book)| u64::from(book.distinct)).sum()
     }
 
-    /// How many different messages came, one way.
+    /// Returns the number of distinct messages delivered in one direction.
     pub fn delivered(&self, way: Way) -> u64 {
         self.delivered[way as usize]
     }
 
-    /// How many messages are put for certain, one way.
+    /// Returns the number of messages that have definitely been put in one direction.
     pub fn put(&self, way: Way) -> u64 {
         self.sent[way as usize]
     }
 
-    /// How many of those must still come.
+    /// Returns the number of messages in one direction that have been put and must still arrive.
     pub fn awaited(&self, way: Way) -> u64 {
         let excused = self.may_lose.iter().filter(|(stream, _)| stream.way == way).count() as u64;
         self.put(way).saturating_sub(self.delivered(way) + excused)
     }
 
-    /// Messages that are none of this run's.
+    /// Returns the number of received messages that do not belong to this run.
     pub fn foreign(&self) -> u64 {
         self.foreign
     }
 
-    /// Messages that were changed on their way.
+    /// Returns the number of messages that were corrupted in transit.
     pub fn damaged(&self) -> u64 {
         self.damaged
     }
 
-    /// Messages that came where they do not belong, by id.
+    /// Returns the messages that arrived at the wrong destination.
     pub fn astray(&self) -> Findings {
         let mut found = Findings::default();
         self.astray.iter().for_each(|id| found.add(*id));
         found
     }
 
-    /// What it says of one way.
+    /// Returns the results for one direction.
     pub fn account(&self, way: Way) -> Account {
         let mut account = Account::default();
         for (stream, book) in self.of(way) {
@@ -276,7 +282,7 @@ impl Ledger {
 }
 
 impl Account {
-    /// Whether everything that was put came once and in order.
+    /// Returns whether every message that was put arrived exactly once and in order.
     pub fn is_exact(&self) -> bool {
         [&self.lost, &self.duplicated, &self.reordered, &self.phantom].iter().all(|found| found.count == 0)
     }
@@ -294,7 +300,7 @@ impl Book {
         self.came.get((sequence as usize).wrapping_sub(1)).copied().unwrap_or(0)
     }
 
-    /// Whether it is the first time.
+    /// Records an arrival. Returns `true` if it is the message's first.
     fn arrived(&mut self, sequence: u32) -> bool {
         let index = sequence as usize - 1;
         if self.came.len() <= index {
@@ -324,7 +330,8 @@ mod tests {
         Label { run: 1, stream, sequence, made_us: 0 }.payload(100)
     }
 
-    /// What a ledger says of ten messages of which these came, in this order.
+    /// Returns the ledger's results after ten messages were put and `arrivals` were received in the given
+    /// order.
     fn account(arrivals: &[u32]) -> Account {
         let mut ledger = Ledger::new(1);
         ledger.sent(STREAM, 10);

@@ -1,17 +1,17 @@
-//! How many files and sockets a process may have: raised for fleets, as far as the system allows.
+//! Raises the process's open file limit to fit the fleet, as far as the system allows.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::options::FleetOptions;
 
-/// Descriptors beside those of connections.
+/// The number of file descriptors reserved for uses other than connections.
 const OTHERS: u64 = 128;
 
-/// Raises the limit as far as the system allows, and lowers the fleet's connections if that is not enough. Gives a sentence
-/// on it, if the limit matters.
+/// Raises the open file limit as far as the system allows, and reduces the fleet's connections if that is not
+/// enough. Returns a note for the user if either was necessary.
 pub(super) fn fit(options: &mut FleetOptions, sockets: f64) -> Option<String> {
     options.connections = options.connections.min(options.devices as usize);
-    // A connection through the proxy has two more ends here, which may outlive it.
+    // A proxied connection uses two more sockets in this process, and they may outlive the connection.
     let each = sockets * (1.0 + 4.0 * options.faults.of_links());
     let others = OTHERS + 2 * u64::from(options.mq_connections);
     let wanted = (options.connections as f64 * each).ceil() as u64 + others;

@@ -1,4 +1,4 @@
-//! What a fleet is to play.
+//! The options of a fleet run.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use super::shared::Progress;
 use super::tokens::Tokens;
 use crate::device::{self, Counts};
 
-/// Which way messages go.
+/// The directions in which a run sends messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Direction {
@@ -28,86 +28,91 @@ pub enum Direction {
 }
 
 impl Direction {
-    /// Whether MQ puts.
+    /// Returns whether MQ puts messages to devices.
     pub fn is_down(self) -> bool {
         self != Self::Up
     }
 
-    /// Whether devices put.
+    /// Returns whether devices put messages to MQ.
     pub fn is_up(self) -> bool {
         self != Self::Down
     }
 }
 
-/// A fleet.
+/// The options of a fleet run.
 #[derive(Debug, Clone)]
 pub struct FleetOptions {
-    /// The device listener, `host:port`, or several separated by commas.
+    /// The address of the device listener as `host:port`, or several separated by commas.
     pub gateway: String,
-    /// The queue manager.
+    /// The options for connecting to the queue manager.
     pub mq: ConnectOptions,
     /// The gateway's name, by which MQ addresses devices.
     pub via: QMgrName,
-    /// Devices.
+    /// The number of devices.
     pub devices: u32,
-    /// Queues of each device.
+    /// The number of queues per device.
     pub queues: u32,
-    /// Messages of each queue and way.
+    /// The number of messages per queue and direction.
     pub messages: u32,
-    /// Bytes of a message, at least; its label takes about 90.
+    /// The minimum message size in bytes. The label takes about 90.
     pub size: usize,
-    /// The fraction of devices that is there from the begin; the others come when all is put.
+    /// The fraction of devices that are online from the start. The others connect after all messages have
+    /// been put.
     pub online: f64,
-    /// Devices connected at a time.
+    /// The maximum number of devices connected at a time.
     pub connections: usize,
-    /// When messages are put, each way.
+    /// The timing of puts, in each direction.
     pub arrivals: Pattern,
-    /// When devices connect.
+    /// The timing of device connections.
     pub connect: Pattern,
-    /// What devices log in with; none at all: with nothing.
+    /// The devices' login tokens. If empty, devices log in without a token.
     pub tokens: Tokens,
-    /// From which all that is random follows.
+    /// The seed for all random choices.
     pub seed: u64,
-    /// Faults.
+    /// The faults to inject.
     pub faults: Faults,
-    /// Which way messages go.
+    /// The directions in which messages are sent.
     pub direction: Direction,
-    /// MQ connections that put, and as many that get.
+    /// The number of MQ connections that put, and also of those that get.
     pub mq_connections: u32,
-    /// Messages in a unit of work.
+    /// The number of messages per unit of work.
     pub unit_messages: u32,
-    /// The application waits for its pace with its unit of work open, so that a kill finds one.
+    /// Whether the application keeps its unit of work open while it waits for its next put time, so that a
+    /// kill interrupts an open unit.
     pub holds_units: bool,
-    /// For the state messages of the applications that put.
+    /// The queue for the state messages of the putting applications.
     pub put_state_queue: QName,
-    /// For the state message of the application that gets.
+    /// The queue for the state messages of the getting applications.
     pub get_state_queue: QName,
-    /// Where devices put to.
+    /// The queue that devices put to.
     pub reply_queue: QName,
-    /// Before the number in the names of devices.
+    /// The prefix of the numbered device names.
     pub device_prefix: String,
-    /// Before the number in the names of queues; the name, if a device has one only.
+    /// The prefix of the numbered queue names, or the whole name if each device has only one queue.
     pub queue_prefix: String,
-    /// Between queue and device in an address.
+    /// The separator between queue and device in an address.
     pub separator: char,
-    /// Where each device has its store and the run its journal, so that it can go on after a kill; none: in memory.
+    /// The directory for the devices' stores and the run's journal, so that the run can resume after a kill.
+    /// If `None`, the state is kept in memory.
     pub state: Option<PathBuf>,
-    /// Without progress for so long it is over.
+    /// The time without progress after which the run is abandoned.
     pub give_up: Duration,
-    /// Loses, doubles and swaps a message behind the device's back: the ledger must find each.
+    /// Whether to drop, duplicate and swap one message each after the devices receive them. The ledger must
+    /// find each fault.
     pub self_test: bool,
-    /// What MQ puts are requests, and what devices put are the replies; else the two ways know nothing of each other.
+    /// Whether MQ puts requests and the devices put replies. Otherwise the two directions are independent.
     pub request_reply: bool,
-    /// Devices come when so many messages are put to them; 0 is at once.
+    /// The number of messages that must be put to the devices before they connect. With 0 they connect
+    /// immediately.
     pub devices_after: u64,
-    /// How far it is.
+    /// The progress counters, which the run updates.
     pub progress: Arc<Progress>,
-    /// What the devices have done.
+    /// The device library's counters, shared by all devices.
     pub counts: Arc<Counts>,
 }
 
 impl FleetOptions {
-    /// Defaults: 100 devices, 10 messages each, down, no faults.
+    /// Creates the default options: 100 devices, 10 messages from MQ to each, and no faults.
     pub fn new(gateway: impl Into<String>, mq: ConnectOptions, via: QMgrName) -> Self {
         Self {
             gateway: gateway.into(),
@@ -144,12 +149,12 @@ impl FleetOptions {
         }
     }
 
-    /// Messages of one way.
+    /// Returns the total number of messages in one direction.
     pub fn expected(&self, way: Way) -> u64 {
         u64::from(self.devices) * self.of_device(way)
     }
 
-    /// Messages of one device and way.
+    /// Returns the number of messages per device in one direction.
     pub(super) fn of_device(&self, way: Way) -> u64 {
         let is_wanted = match way {
             Way::Down => self.direction.is_down(),
@@ -158,7 +163,8 @@ impl FleetOptions {
         if is_wanted { u64::from(self.queues) * u64::from(self.messages) } else { 0 }
     }
 
-    /// What decides which messages there are and where they go: a run cannot go on with another.
+    /// Returns the options that determine the messages and their destinations. A run can be resumed only if
+    /// these are unchanged.
     pub(super) fn shape(&self) -> serde_json::Value {
         serde_json::json!({
             "via": self.via.to_string(),
@@ -178,27 +184,27 @@ impl FleetOptions {
         })
     }
 
-    /// A device's name; numbers are from 1.
+    /// Returns a device's name. Numbers start at 1.
     pub fn device_name(&self, number: u32) -> Result<DeviceName, mq_wire::NameError> {
         device::device_name(&self.device_prefix.replace(['-', ':'], "_"), number)
     }
 
-    /// The id with which a device logs in.
+    /// Returns the id with which a device logs in.
     pub(super) fn device_id(&self, number: u32) -> Result<DeviceId, mqe::InvalidDeviceId> {
         format!("{}{number:05}", self.device_prefix).parse()
     }
 
-    /// A device queue's name; numbers are from 1.
+    /// Returns the name of a device queue. Numbers start at 1.
     pub fn queue_name(&self, number: u32) -> Result<QName, mq_wire::NameError> {
         QName::new(&self.queue_text(number))
     }
 
-    /// The name as text: the only queue of a device has no number.
+    /// Returns a queue's name as text. The name has no number if devices have only one queue.
     pub(super) fn queue_text(&self, number: u32) -> String {
         if self.queues == 1 { self.queue_prefix.clone() } else { format!("{}{number}", self.queue_prefix) }
     }
 
-    /// The number of a device's queue.
+    /// Returns the number of the device queue with this name.
     pub(super) fn queue_number(&self, name: QName) -> Option<u32> {
         match name.to_string().strip_prefix(&self.queue_prefix)? {
             "" if self.queues == 1 => Some(1),
@@ -206,7 +212,7 @@ impl FleetOptions {
         }
     }
 
-    /// Whether it can be played at all.
+    /// Validates the options.
     pub(super) fn check(&self) -> anyhow::Result<()> {
         anyhow::ensure!(
             self.devices > 0 && self.queues > 0,

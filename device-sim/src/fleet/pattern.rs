@@ -1,30 +1,31 @@
-//! When things happen, be it messages that are put or devices that connect: `storm`, `steady=500`, `duty=2/10`.
+//! Timing patterns for puts and connections, such as `storm`, `steady=500` and `duty=2/10`.
 
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// The longest pause that a pattern may ask for.
+/// The maximum pause that a pattern may specify.
 const PAUSE_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// How events are spread over time.
+/// The distribution of events over time.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Pattern {
-    /// All at once.
+    /// All events happen at once.
     Storm,
-    /// So many in a second.
+    /// This many events happen per second.
     Steady(f64),
-    /// On and off in turns.
+    /// Active and idle periods alternate.
     Duty {
-        /// How long it is on.
+        /// The length of the active period.
         on: Duration,
-        /// How long it is off.
+        /// The length of the idle period.
         off: Duration,
     },
 }
 
 impl Pattern {
-    /// For how long it may hold back so many events: that is no sign of trouble.
+    /// Returns the longest time for which the pattern may delay this many events. Such a delay is not a
+    /// stall.
     pub(super) fn pause(self, events: u32) -> Duration {
         match self {
             Self::Storm => Duration::ZERO,
@@ -69,7 +70,7 @@ impl fmt::Display for Pattern {
     }
 }
 
-/// Gives out the times of a pattern, counted from the start of the run.
+/// Schedules events according to a pattern. Times are relative to the start of the run.
 #[derive(Debug)]
 pub(super) struct Pace {
     pattern: Pattern,
@@ -81,12 +82,12 @@ impl Pace {
         Self { pattern, next: Duration::ZERO }
     }
 
-    /// Books so many events; how long they have to wait.
+    /// Reserves a time for `events` events, and returns how long they must wait.
     pub(super) fn book(&mut self, now: Duration, events: u32) -> Duration {
         match self.pattern {
             Pattern::Storm => Duration::ZERO,
             Pattern::Steady(_) => {
-                // What was missed is not made up for in a burst.
+                // Do not make up for missed events with a burst.
                 let at = self.next.max(now);
                 self.next = at + self.pattern.pause(events);
                 at - now

@@ -1,11 +1,11 @@
-//! What a message of a fleet says of itself: a line of text that a person can read, then filling.
+//! The payload of a fleet message: a human-readable label that identifies it, followed by filler.
 
 use std::fmt;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-/// Which way a message goes.
+/// The direction of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Way {
     /// From MQ to a device.
@@ -14,10 +14,10 @@ pub enum Way {
     Up,
 }
 
-/// A sequence of messages in which order counts: one device, one queue, one way.
+/// A sequence of messages whose order must be preserved: one device, one queue and one direction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Stream {
-    /// Which way.
+    /// The direction of the messages.
     pub way: Way,
     /// The device's number, from 1.
     pub device: u32,
@@ -35,42 +35,42 @@ impl fmt::Display for Stream {
     }
 }
 
-/// Names a message: its sequence of messages, and its place there, from 1.
+/// A message id: the stream and the sequence number within it, from 1.
 pub type Id = (Stream, u32);
 
-/// What stands in a message.
+/// The label that identifies a message, at the start of its payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Label {
-    /// Names the run, so that messages of an older one are not taken for lost or doubled.
+    /// The run id, which prevents messages of an earlier run from being counted as lost or duplicated.
     pub run: u64,
-    /// In which sequence it stands.
+    /// The stream that the message belongs to.
     pub stream: Stream,
-    /// Its place there, from 1.
+    /// The sequence number within the stream, from 1.
     pub sequence: u32,
-    /// Microseconds since the run's begin when it was made.
+    /// The creation time, in microseconds since the start of the run.
     pub made_us: u64,
 }
 
-/// Why a message says nothing.
+/// The reason why a payload has no valid label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unreadable {
-    /// It is none of a fleet's.
+    /// The payload is not a fleet message.
     Foreign,
-    /// It was one, and is changed.
+    /// The payload is a corrupted fleet message.
     Damaged,
 }
 
-/// `MQFLEET `, then the checksum of all that follows it.
+/// The payload's prefix. It is followed by the checksum of the remaining bytes.
 const MARK: &[u8] = b"MQFLEET ";
 const CHECKSUM_BYTES: usize = 8;
 
 impl Label {
-    /// Which message it is.
+    /// Returns the message's id.
     pub fn id(&self) -> Id {
         (self.stream, self.sequence)
     }
 
-    /// The message, at least `size` bytes.
+    /// Builds the payload, with at least `size` bytes.
     pub fn payload(&self, size: usize) -> Bytes {
         let Self { run, stream: Stream { way, device, queue }, sequence, made_us } = self;
         let way = if *way == Way::Down { 'd' } else { 'u' };
@@ -79,11 +79,11 @@ impl Label {
         out.put_slice(MARK);
         out.put_bytes(0, CHECKSUM_BYTES);
         out.put_slice(text.as_bytes());
-        // Filling that differs from message to message, so that bytes of another one are seen.
+        // The filler differs between messages, so that bytes from another message are detected.
         let mut state = run ^ (u64::from(*device) << 40) ^ (u64::from(*queue) << 32) ^ u64::from(*sequence);
         while out.len() < size {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            // Eight letters from a to p at a time.
+            // Generate eight letters from a to p at a time.
             let letters = ((state >> 4) & 0x0F0F_0F0F_0F0F_0F0F) + u64::from_ne_bytes([b'a'; 8]);
             out.put_slice(&letters.to_be_bytes()[..(size - out.len()).min(8)]);
         }
@@ -93,7 +93,7 @@ impl Label {
         out.freeze()
     }
 
-    /// Reads a message.
+    /// Verifies a payload's checksum and parses its label.
     pub fn read(payload: &[u8]) -> Result<Self, Unreadable> {
         let rest = payload.strip_prefix(MARK).ok_or(Unreadable::Foreign)?;
         let (checksum, rest) = rest.split_at_checked(CHECKSUM_BYTES).ok_or(Unreadable::Damaged)?;

@@ -1,4 +1,4 @@
-//! Which protocol each device of a fleet speaks.
+//! Assigns a protocol to each device of a fleet.
 
 use std::time::Duration;
 
@@ -22,11 +22,12 @@ pub enum Protocol {
     Mixed,
 }
 
-/// The protocol options for [`Fleet::open_with_protocols`](super::Fleet::open_with_protocols). The default is native.
+/// The protocol options for [`Fleet::open_with_protocols`](super::Fleet::open_with_protocols). The default is
+/// native.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct FleetProtocols {
-    /// What the devices speak.
+    /// The devices' protocol.
     pub protocol: Protocol,
     /// The MQTT listener, `host:port`, or several separated by commas.
     pub mqtt: String,
@@ -36,11 +37,12 @@ pub struct FleetProtocols {
     pub qos: Vec<u8>,
     /// The queue manager's other nodes. Only their channels, hosts and ports are used.
     pub other_mq: Vec<ConnectOptions>,
-    /// How long a connection may be silent when an answer is due. Without it, MQTT and HTTP devices wait forever.
+    /// The maximum time that a connection may be silent while a response is due. If `None`, MQTT and HTTP
+    /// devices wait forever.
     pub timeout: Option<Duration>,
 }
 
-/// What one device speaks.
+/// The protocol of one device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Speech {
     Native,
@@ -49,7 +51,7 @@ pub(super) enum Speech {
 }
 
 impl Speech {
-    /// The index of its listener in [`FleetProtocols::listeners`].
+    /// Returns the index of this protocol's listener in [`FleetProtocols::listeners`].
     pub(super) fn listener(self) -> usize {
         match self {
             Self::Native => 0,
@@ -60,7 +62,7 @@ impl Speech {
 }
 
 impl FleetProtocols {
-    /// Returns what a device speaks; numbers are from 1.
+    /// Returns a device's protocol. Device numbers start at 1.
     pub(super) fn of(&self, device: u32) -> Speech {
         let index = device as usize - 1;
         let mqtt = |nth: usize| match self.qos.get(nth % self.qos.len().max(1)) {
@@ -79,7 +81,8 @@ impl FleetProtocols {
         [native, &self.mqtt, &self.http]
     }
 
-    /// Sockets per connected device. An HTTP device has a second one while it puts.
+    /// Returns the average number of sockets per connected device. An HTTP device uses a second one while it
+    /// puts.
     pub(super) fn sockets(&self) -> f64 {
         match self.protocol {
             Protocol::Native | Protocol::Mqtt => 1.0,
@@ -88,7 +91,8 @@ impl FleetProtocols {
         }
     }
 
-    /// Adds itself to a description of the run. A native fleet adds nothing, so its older state directories still resume.
+    /// Adds the protocol options to a description of the run. A native fleet adds nothing, so that state
+    /// directories of older releases can still be resumed.
     pub(super) fn describe(&self, mut options: Value) -> Value {
         if self.protocol != Protocol::Native {
             (options["protocol"], options["qos"]) = (json!(self.protocol), json!(self.qos));

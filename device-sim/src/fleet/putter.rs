@@ -1,4 +1,5 @@
-//! The application that puts to devices: units of work over several addresses, each put again if it was not committed.
+//! The MQ application that puts to devices. Each unit of work covers several addresses, and is repeated if it
+//! did not commit.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,11 +16,11 @@ use super::payload::{Id, Stream, Way};
 use super::shared::Shared;
 use super::units::{Failed, Open, Units};
 
-/// Pause before a unit of work that was backed out is tried again.
+/// The delay before a backed-out unit of work is retried.
 const PAUSE: Duration = Duration::from_millis(50);
-/// The first pause after a full queue. It doubles up to [`PAUSE`].
+/// The initial delay after a full queue. It doubles up to [`PAUSE`].
 const FULL_PAUSE_FIRST: Duration = Duration::from_millis(2);
-/// Bytes of asynchronous puts that are sent in one write.
+/// The maximum number of bytes of asynchronous puts that are sent in one write.
 const GATHERED_BYTES_MAX: usize = 64 * 1024;
 
 /// Puts the messages of every `mq_connections`th device.
@@ -31,7 +32,7 @@ pub(super) async fn run(shared: Arc<Shared>, worker: u32) -> anyhow::Result<()> 
         (1..=options.devices).filter(|device| device % options.mq_connections == worker).collect();
     let (count, queues, unit) =
         (devices.len() as u64, u64::from(options.queues), u64::from(options.unit_messages));
-    // Round by round, so that a unit of work is for many devices.
+    // Interleave the devices in round-robin order, so that each unit of work covers many devices.
     let id = |index: u64| {
         let (round, device) = (index / count, devices[(index % count) as usize]);
         (Stream { way: Way::Down, device, queue: (round % queues) as u32 + 1 }, (round / queues) as u32 + 1)
@@ -49,7 +50,7 @@ pub(super) async fn run(shared: Arc<Shared>, worker: u32) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// One unit of work, until it is committed.
+/// Puts `items` in one unit of work, retrying until it commits.
 async fn put(shared: &Shared, units: &mut Units, items: &[Id]) -> anyhow::Result<()> {
     let mut full_pause = FULL_PAUSE_FIRST;
     loop {
@@ -78,7 +79,7 @@ async fn put(shared: &Shared, units: &mut Units, items: &[Id]) -> anyhow::Result
 
 enum Attempt {
     Committed,
-    /// The unit of work was backed out, and the connection is still good.
+    /// The unit of work was backed out, and the connection is still usable.
     QueueFull,
 }
 
@@ -94,7 +95,7 @@ async fn attempt(
         if error.reason() != Reason::Q_FULL {
             return Err(units.failed(format!("cannot put to {to} at {}", shared.options.via), error));
         }
-        // Reading the counts resets them.
+        // Call MQSTAT to reset the asynchronous put counts.
         if let Err(error) = connection.stat().await {
             return Err(units.failed("cannot check the puts", error));
         }
@@ -108,7 +109,8 @@ async fn attempt(
     units.commit(Work { sent: items.to_vec(), ..Work::default() }).await.map(|()| Attempt::Committed)
 }
 
-/// Puts asynchronously where the queue manager allows it, and checks the outcome with MQSTAT. An error names the queue.
+/// Puts asynchronously where the queue manager allows it, and checks the outcome with MQSTAT. An error names
+/// the queue.
 async fn put_all(
     shared: &Shared,
     connection: &mut Connection,
@@ -151,7 +153,7 @@ async fn put_all(
 
 async fn pace(shared: &Shared, items: &[Id]) {
     let at = shared.put_at(Way::Down, items.len() as u32);
-    // A timer that is due already still waits for the clock's next tick.
+    // Skip the sleep if the time has passed, because even an expired timer waits for the next clock tick.
     if at > time::Instant::now() {
         time::sleep_until(at).await;
     }
@@ -162,6 +164,6 @@ fn address(shared: &Shared, stream: Stream) -> Mqod {
     let Stream { device, queue, .. } = stream;
     let name =
         format!("{}{}{}{device:05}", options.queue_text(queue), options.separator, options.device_prefix);
-    // The options were checked: names of the highest numbers are names.
+    // The name is valid, because the options were validated with the highest queue and device numbers.
     Mqod { object_name: ObjectName(Chars::cut(&name)), object_q_mgr_name: options.via, ..Mqod::default() }
 }

@@ -1,4 +1,4 @@
-//! The report of a fleet: for scripts as JSON, for people as a table.
+//! A fleet's report, as JSON for scripts and as a table for people.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,86 +16,86 @@ use super::options::FleetOptions;
 use super::payload::Way;
 use super::shared::Shared;
 
-/// What a fleet found.
+/// The results of a fleet run.
 #[derive(Debug, Clone, Serialize)]
 pub struct Report {
-    /// Whether everything that was put came once, whole, and in order; for a self-test: whether just the faults that
-    /// were made were found.
+    /// Whether every message that was put arrived exactly once, intact and in order. For a self-test, whether
+    /// exactly the injected faults were found.
     pub exact: bool,
-    /// Why it ended before all was done, if it did.
+    /// The reason why the run was abandoned before completion, if it was.
     pub gave_up: Option<String>,
-    /// From which all that was random followed.
+    /// The seed for all random choices.
     pub seed: u64,
-    /// Names the run in the payloads.
+    /// The run id, as it appears in the payloads.
     pub run: String,
-    /// Of the programs and the protocol.
+    /// The versions of the simulator and the device protocol.
     pub versions: Value,
-    /// What was played.
+    /// The options of the run.
     pub options: Value,
-    /// How long it took.
+    /// The duration of the run.
     pub seconds: f64,
-    /// From MQ to devices.
+    /// The results for messages from MQ to devices.
     pub down: WayReport,
-    /// From devices to MQ.
+    /// The results for messages from devices to MQ.
     pub up: WayReport,
-    /// Messages that were changed on their way.
+    /// The number of messages that were corrupted in transit.
     pub damaged: u64,
-    /// Messages of other runs that came.
+    /// The number of received messages that belong to other runs.
     pub foreign: u64,
-    /// Messages that came where they do not belong.
+    /// The messages that arrived at the wrong destination.
     pub astray: Findings,
-    /// Faults and what came of them.
+    /// The counts of injected faults and their consequences.
     pub hardships: BTreeMap<&'static str, u64>,
-    /// What the device library counted. After a crash of a device some is counted again, after a kill of the
-    /// simulator some is missing: the verdict rests on none of it.
+    /// The device library's counters. They may be too high after a device crash, and too low after a kill of
+    /// the simulator. The verdict does not depend on them.
     pub devices: BTreeMap<&'static str, u64>,
     /// Whether this was a self-test of the ledger.
     pub self_test: bool,
-    /// How it stood over time.
+    /// The samples taken during the run.
     pub timeline: Vec<Sample>,
 }
 
-/// One way.
+/// The results for one direction.
 #[derive(Debug, Clone, Serialize)]
 pub struct WayReport {
-    /// What was to be put.
+    /// The number of messages that the run was configured to put.
     pub expected: u64,
-    /// What was stored on the way: by devices, or in their outboxes.
+    /// The number of messages that devices stored, in their inboxes or outboxes.
     pub stored: u64,
-    /// What was confirmed: by devices, or to them.
+    /// The number of messages that were confirmed, by the devices or to them.
     pub confirmed: u64,
-    /// What expired. A fleet puts nothing that expires.
+    /// The number of expired messages. Always 0, because a fleet's messages never expire.
     pub expired: u64,
-    /// What was refused for good.
+    /// The number of messages that were permanently refused.
     pub rejected: u64,
-    /// The ledger's account.
+    /// The ledger's results.
     #[serde(flatten)]
     pub account: Account,
-    /// Messages that arrived in a second.
+    /// The average delivery rate.
     pub messages_per_second: f64,
-    /// From the put, or from the switching on of the device if that was later, to the application at the other end. For
-    /// replies it counts from their request.
+    /// The time from the put, or from switching on the device if that was later, until the receiving
+    /// application got the message. For a reply, it is measured from the request.
     pub latency: Latency,
 }
 
-/// Percentiles, in milliseconds.
+/// Latency percentiles, in milliseconds.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Latency {
-    /// Messages that were timed.
+    /// The number of measurements.
     pub count: u64,
-    /// Half of them took no longer.
+    /// The median.
     pub p50_ms: f64,
-    /// 90 % took no longer.
+    /// The 90th percentile.
     pub p90_ms: f64,
-    /// 99 % took no longer.
+    /// The 99th percentile.
     pub p99_ms: f64,
-    /// 99.9 % took no longer.
+    /// The 99.9th percentile.
     pub p999_ms: f64,
-    /// The longest.
+    /// The maximum.
     pub max_ms: f64,
 }
 
-/// What is known at the end.
+/// Builds the report at the end of a run.
 pub(super) fn make(shared: &Shared, gave_up: Option<String>) -> Report {
     let options = &shared.options;
     let seconds = shared.elapsed().as_secs_f64();
@@ -175,7 +175,7 @@ pub(super) fn latency(times: &Histogram<u64>) -> Latency {
 }
 
 impl Report {
-    /// The ways that were played, with their names.
+    /// Returns the directions that the run used, with their display names.
     pub(super) fn ways(&self) -> Vec<(Way, &'static str, &WayReport)> {
         let up = if self.options["request_reply"] == true { "replies (round trip)" } else { "devices to MQ" };
         let both = [(Way::Down, "MQ to devices", &self.down), (Way::Up, up, &self.up)];

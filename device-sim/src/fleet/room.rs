@@ -1,13 +1,14 @@
-//! Paces the devices' puts to the capacity of the queue they go to.
+//! Paces the devices' puts to the capacity of their destination queue.
 //!
-//! The gateway answers a put to a full queue with a pause of a second or more, during which the application empties the
-//! queue and then idles. Waiting here instead resumes the devices as soon as there is room.
+//! The gateway responds to a put to a full queue with a delay of a second or more, during which the
+//! application empties the queue and then idles. Waiting here instead resumes the devices as soon as there is
+//! free space.
 
 use std::sync::OnceLock;
 
 use tokio::sync::Semaphore;
 
-/// Free places on the queue. There are none until its capacity is known.
+/// The queue's free capacity, in messages. It is zero until the queue's maximum depth is known.
 #[derive(Debug)]
 pub(super) struct Room {
     free: Semaphore,
@@ -23,7 +24,7 @@ impl Room {
         self.capacity.get().is_some()
     }
 
-    /// Sets the capacity, once. `None` is unlimited.
+    /// Sets the capacity. Only the first call has an effect. `None` means unlimited.
     pub(super) fn set_capacity(&self, capacity: Option<usize>) {
         let unlimited = Semaphore::MAX_PERMITS / 2;
         if self.capacity.set(capacity.unwrap_or(unlimited).clamp(1, unlimited)).is_ok() {
@@ -31,7 +32,8 @@ impl Room {
         }
     }
 
-    /// Waits for room for up to `wanted` messages, and returns for how many it took. Cancel safe.
+    /// Waits for free capacity, reserves it for up to `wanted` messages, and returns the number reserved.
+    /// Cancel safe.
     pub(super) async fn take(&self, wanted: u64) -> u64 {
         if let Ok(first) = self.free.acquire().await {
             first.forget();
@@ -39,7 +41,7 @@ impl Room {
         1 + self.free.forget_permits(wanted.saturating_sub(1) as usize) as u64
     }
 
-    /// Frees up to `count` places, within the capacity.
+    /// Releases capacity for up to `count` messages, without exceeding the maximum.
     pub(super) fn give_back(&self, count: usize) {
         let capacity = self.capacity.get().copied().unwrap_or(0);
         self.free.add_permits(count.min(capacity.saturating_sub(self.free.available_permits())));

@@ -1,4 +1,4 @@
-//! What the parts of a fleet share.
+//! The state shared by all tasks of a fleet.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,29 +25,29 @@ use super::room::Room;
 use super::tls::FleetTls;
 use crate::proxy::{Cut, Fault, Proxy, Struck};
 
-/// How far a fleet is.
+/// The progress counters of a fleet run.
 #[derive(Debug, Default)]
 pub struct Progress {
-    /// Messages put to devices, in committed units of work.
+    /// The number of messages put to devices in committed units of work.
     pub put: AtomicU64,
-    /// Messages put in units of work that are not committed yet.
+    /// The number of messages put in units of work that have not committed yet.
     pub in_unit: AtomicU64,
-    /// Different messages that devices got.
+    /// The number of distinct messages that devices received.
     pub delivered: AtomicU64,
-    /// Messages that devices put.
+    /// The number of messages that devices put.
     pub answered: AtomicU64,
-    /// Messages that MQ got from devices.
+    /// The number of messages that the MQ application received from devices.
     pub read_back: AtomicU64,
-    /// Devices that have a session now.
+    /// The number of devices that currently have a session.
     pub connected: AtomicU64,
-    /// Devices that are done.
+    /// The number of devices that have received and put all of their messages.
     pub devices_done: AtomicU64,
-    /// Devices that have looked whether something comes again.
+    /// The number of devices that have completed their final check for duplicates.
     pub looked_again: AtomicU64,
 }
 
 impl Progress {
-    /// Grows whenever anything moves.
+    /// Returns a total that increases whenever the run makes progress.
     pub fn total(&self) -> u64 {
         let Self { put, delivered, answered, read_back, devices_done, looked_again, .. } = self;
         [put, delivered, answered, read_back, devices_done, looked_again]
@@ -57,7 +57,7 @@ impl Progress {
     }
 }
 
-/// What the application's side of a fleet went through.
+/// The counts of faults that the devices and MQ applications experienced.
 #[derive(Debug, Default)]
 pub(super) struct Hardships {
     pub(super) mq_breaks: AtomicU64,
@@ -71,18 +71,18 @@ pub(super) struct Shared {
     pub(super) options: FleetOptions,
     pub(super) tls: FleetTls,
     pub(super) protocols: FleetProtocols,
-    /// Names the run in every payload.
+    /// The run id, which every payload contains.
     pub(super) run: u64,
     started: Instant,
-    /// How old the run was when this process took it up, and what had been counted by then.
+    /// The run's elapsed time when this process resumed it. `counted` holds the counters at that time.
     age: Duration,
     counted: BTreeMap<String, u64>,
-    /// One for each listener, or none.
+    /// One proxy per listener. Empty if no connection faults are configured.
     pub(super) proxies: Vec<Proxy>,
     books: Mutex<Books>,
-    /// Locked after the books, if both are.
+    /// The run's journal. When both locks are needed, lock `books` first.
     journal: Mutex<Option<Journal>>,
-    /// By way.
+    /// The pacing of puts, indexed by [`Way`].
     arrivals: [Mutex<Pace>; 2],
     connects: Mutex<Pace>,
     connect_times: Mutex<Histogram<u64>>,
@@ -95,7 +95,7 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    /// A new run, or the one that was left unfinished in the state directory.
+    /// Starts a new run, or resumes the unfinished one in the state directory.
     pub(super) async fn open(
         mut options: FleetOptions,
         tls: FleetTls,
@@ -103,7 +103,7 @@ impl Shared {
     ) -> anyhow::Result<Self> {
         let wall_us = || SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64;
         let (seed, begun_us) = (options.seed, wall_us());
-        // Two runs of one seed are two runs.
+        // Include the start time, so that runs with the same seed have different ids.
         let new =
             Head { run: begun_us << 16 ^ seed, seed, begun_us, shape: protocols.describe(options.shape()) };
         let (mut books, head, journal) = match &options.state {
@@ -155,17 +155,18 @@ impl Shared {
         })
     }
 
-    /// To look at: they are changed by [`Shared::record`].
+    /// Locks the run's state for reading. Make changes through [`Shared::record`].
     pub(super) fn books(&self) -> MutexGuard<'_, Books> {
         lock(&self.books)
     }
 
-    /// Microseconds that devices took to get a session.
+    /// Locks the histogram of the microseconds that devices took to establish a session.
     pub(super) fn connect_times(&self) -> MutexGuard<'_, Histogram<u64>> {
         lock(&self.connect_times)
     }
 
-    /// When this returns the event outlives the process, if the fleet has a state directory.
+    /// Applies an event. If the fleet has a state directory, the event is journaled first, so that it
+    /// survives the process.
     pub(super) fn record(&self, event: Event) -> anyhow::Result<()> {
         let mut books = self.books();
         if let Some(journal) = &mut *lock(&self.journal) {
@@ -190,7 +191,7 @@ impl Shared {
         self.record(Event::Sampled { sample, counters: counters.collect() })
     }
 
-    /// The faults that struck in this process, by their names in the report.
+    /// Returns the counts of the faults that occurred in this process, with their names in the report.
     pub(super) fn hardships(&self) -> [(&'static str, u64); 8] {
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let links = |counter: fn(&Struck) -> &AtomicU64| {
@@ -208,14 +209,14 @@ impl Shared {
         ]
     }
 
-    /// The run is over: its state is not needed any more.
+    /// Removes the state of a completed run.
     pub(super) fn finish(&self) {
         if let Some(Err(error)) = lock(&self.journal).take().map(Journal::finish) {
             tracing::warn!(%error, "cannot remove the state of the run");
         }
     }
 
-    /// A device's first disk, or the one that replaces it.
+    /// Returns a device's first disk, or the replacement for a wiped one.
     pub(super) fn disk(&self, device: DeviceName, is_second: bool) -> Disk {
         match &*lock(&self.journal) {
             Some(journal) => {
@@ -233,12 +234,12 @@ impl Shared {
         self.elapsed().as_micros() as u64
     }
 
-    /// When so many more messages may be put.
+    /// Reserves and returns the time at which `messages` more messages may be put.
     pub(super) fn put_at(&self, way: Way, messages: u32) -> Instant {
         Instant::now() + lock(&self.arrivals[way as usize]).book(self.elapsed(), messages)
     }
 
-    /// When one more device may connect.
+    /// Reserves and returns the time at which the next device may connect.
     pub(super) fn connect_at(&self) -> Instant {
         Instant::now() + lock(&self.connects).book(self.elapsed(), 1)
     }
@@ -247,8 +248,8 @@ impl Shared {
         Label { run: self.run, stream, sequence, made_us }.payload(self.options.size)
     }
 
-    /// By which one of the applications that get knows its messages on the queue that devices put to: those of this
-    /// run, and of its own devices, so that it sees their order.
+    /// Returns the correlation id by which a getting application selects its messages on the reply queue. It
+    /// selects only this run and that worker's devices, so that the worker can verify their order.
     pub(super) fn correl_id(&self, worker: u32) -> CorrelId {
         let mut id = *b"MQFLEET.................";
         id[12..16].copy_from_slice(&worker.to_be_bytes());
@@ -256,7 +257,7 @@ impl Shared {
         CorrelId(id)
     }
 
-    /// Something that may pass; told when it does not.
+    /// Records a possibly temporary error, which is reported if the run stalls.
     pub(super) fn note_trouble(&self, trouble: impl Into<String>) {
         *lock(&self.trouble) = Some(trouble.into());
     }
@@ -266,7 +267,8 @@ impl Shared {
     }
 }
 
-/// A task that panics ends the run by itself; the others need not panic too.
+/// Locks a mutex, ignoring poisoning. A panicking task already ends the run, so other tasks need not panic
+/// too.
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

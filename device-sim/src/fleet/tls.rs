@@ -11,9 +11,10 @@ use mqe_tls::{Connector, Files};
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct FleetTls {
-    /// The files with which devices connect. `None` is a connection without TLS.
+    /// The TLS files with which devices connect. If `None`, they connect without TLS.
     pub devices: Option<Files>,
-    /// A directory with `NAME.pem` and `NAME.key` for each device, which replace the certificate in `devices`.
+    /// A directory with `NAME.pem` and `NAME.key` for each device, which replace the certificate in
+    /// `devices`.
     pub device_certificates: Option<PathBuf>,
     /// The options with which the applications connect.
     pub mq: Option<TlsOptions>,

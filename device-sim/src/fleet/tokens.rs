@@ -1,4 +1,4 @@
-//! The devices' tokens, from the file that an operator enrols them with.
+//! The devices' tokens, read from the file with which an operator enrols them.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -8,12 +8,14 @@ use bytes::Bytes;
 use mqe::{DeviceId, DeviceName};
 use user_input::list::Entry;
 
-/// Tokens by device. As text: `NAME TOKEN` lines, or CSV with a name and a token column.
+/// The login token of each device. The text form is `NAME TOKEN` lines, or CSV with a name and a token
+/// column.
 #[derive(Clone, Default)]
 pub struct Tokens(HashMap<DeviceName, Bytes>);
 
 impl Tokens {
-    /// Parses a device list. An error names the line and never repeats it: it may hold a secret.
+    /// Parses a device list. Errors give the line number but never the line's text, which may contain a
+    /// secret.
     pub(crate) fn parse(file: impl fmt::Display, text: &str) -> Result<Self, String> {
         let device = |name: &str| Some(DeviceId::new(name).ok()?.name());
         let list =

@@ -1,6 +1,7 @@
-//! Units of work as a careful MQ application makes them: each replaces a *state message* of the application with the
-//! unit's number, so that after a broken connection it can find out whether the unit was committed (exactly-once.md#sources does the
-//! same for the gateway's source).
+//! Recoverable units of work for the fleet's MQ applications. Each unit replaces the application's *state
+//! message* with one that holds the unit's number, so that after a broken connection the application can
+//! determine whether the unit committed. The gateway's sources use the same technique
+//! (exactly-once.md#sources).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,65 +17,66 @@ use tokio::time::{self, Instant};
 use super::books::{Event, Work};
 use super::shared::Shared;
 
-/// Pause before the next try to connect, or to look whether an old unit of work is finished.
+/// The delay between attempts to connect, or to check whether an in-doubt unit of work has finished.
 const PAUSE: Duration = Duration::from_millis(100);
-/// A service that is starting may be awaited for so long.
+/// The time allowed for the first connection, because the queue manager may still be starting.
 const FIRST_CONNECT_WITHIN: Duration = Duration::from_secs(5);
-/// Bytes of a state message.
+/// The size of a state message.
 const STATE_BYTES: u32 = 8;
 
-/// Why an application cannot go on.
+/// A fatal error of an MQ application.
 #[derive(Debug, thiserror::Error)]
 pub enum UnitsError {
-    /// MQ says no, and will say so again.
+    /// An MQ call failed permanently.
     #[error("{doing}")]
     Mq {
-        /// What was tried.
+        /// A description of the failed operation.
         doing: String,
-        /// What MQ says.
+        /// The error from MQ.
         source: ClientError,
     },
-    /// The state message says what cannot be.
+    /// The state message holds an impossible unit number.
     #[error(
         "the state message on {queue} has unit of work {found} after {last}; is another program using the queue?"
     )]
     State {
-        /// The queue.
+        /// The queue that holds the state message.
         queue: QName,
-        /// What it says.
+        /// The unit number in the state message.
         found: u64,
-        /// The last that was known.
+        /// The number of the last unit known to be committed.
         last: u64,
     },
 }
 
-/// What a try of a unit of work ended with.
+/// The failure of an attempted unit of work.
 #[derive(Debug)]
 pub(super) enum Failed {
-    /// The connection is lost or of no use: whether the unit was committed is to be found out.
+    /// The connection is lost or unusable, so the caller must determine whether the unit committed.
     InDoubt,
-    /// For good.
+    /// A permanent error.
     For(anyhow::Error),
 }
 
-/// An application's connection and its state message.
+/// An MQ application's connection and state message, through which it runs units of work.
 #[derive(Debug)]
 pub(super) struct Units {
     shared: Arc<Shared>,
-    /// Its name in the books.
+    /// The application's name in the run's state.
     application: String,
     queue: QName,
-    /// Its first 20 bytes name run and worker; the rest counts state messages that may or may not have been put.
+    /// The first 20 bytes of the state message's CorrelId, which identify the run and the worker. The rest is
+    /// `generation`, which increases whenever it is unknown whether a state message was put.
     owner: [u8; 20],
     generation: u32,
-    /// The state message is there.
+    /// Whether the state message exists on the queue.
     has_state: bool,
-    /// The last unit that is known to be committed.
+    /// The number of the last unit known to be committed.
     pub(super) last: u64,
     open: Option<Open>,
     begun: Instant,
     connected_once: bool,
-    /// Which of the queue manager's addresses is tried next.
+    /// The index of the queue manager address to try next.
     node: usize,
 }
 
@@ -82,12 +84,13 @@ pub(super) struct Units {
 pub(super) struct Open {
     pub(super) connection: Connection,
     state: i32,
-    /// Of the queue that devices put to, once it is open.
+    /// The handle of the queue that devices put to, once it is open.
     pub(super) replies: Option<i32>,
 }
 
 impl Units {
-    /// An application where the books have left it; a unit of work that a kill of the simulator left in doubt is settled.
+    /// Starts an application from its recorded state, and resolves any unit of work that a kill of the
+    /// simulator left in doubt.
     pub(super) async fn start(
         shared: Arc<Shared>,
         queue: QName,
@@ -97,7 +100,8 @@ impl Units {
         owner[..8].copy_from_slice(&shared.run.to_be_bytes());
         owner[8..].iter_mut().zip(application.bytes()).for_each(|(byte, letter)| *byte = letter);
         let book = shared.books().applications.get(&application).cloned().unwrap_or_default();
-        // An earlier process may have put a state message that it did not live to write down.
+        // Use a fresh range of generations, because an earlier process may have been killed after putting a
+        // state message but before recording it.
         let unused = shared.books().restarts << 16;
         let mut units = Self {
             shared,
@@ -116,14 +120,15 @@ impl Units {
         Ok(units)
     }
 
-    /// Begins a unit of work: the connection, with the state message taken away under syncpoint.
+    /// Begins a unit of work: connects if necessary, and gets the state message under syncpoint.
     pub(super) async fn begin(&mut self) -> Result<(), Failed> {
         self.connect().await?;
         while !self.has_state {
             match self.put_state(self.last, PutOptions::NO_SYNCPOINT).await {
                 Ok(()) => self.note_state(true).map_err(Failed::For)?,
                 Err(Failed::InDoubt) => {
-                    // Whether it is there is not known: another name for the next one. The old one is in nobody's way.
+                    // The put may have succeeded, so use a new CorrelId for the next attempt. An orphaned
+                    // state message is harmless.
                     self.generation += 1;
                     self.connect().await?;
                 }
@@ -133,17 +138,18 @@ impl Units {
         match self.take_state().await? {
             Some(found) if found == self.last => Ok(()),
             Some(found) => Err(self.strange(found)),
-            // An older unit of work of this application is not finished.
+            // An earlier unit of work of this application is still open and holds the state message.
             None => Err(self.lost()),
         }
     }
 
-    /// The connection on which a unit of work was begun.
+    /// Returns the connection on which the current unit of work began.
     pub(super) fn open(&mut self) -> Result<&mut Open, Failed> {
         self.open.as_mut().ok_or(Failed::InDoubt)
     }
 
-    /// Commits the unit of work that was begun. What it has done counts in the books once it is known to be committed.
+    /// Commits the current unit of work. `work` is applied to the ledger only once the commit is known to
+    /// have succeeded.
     pub(super) async fn commit(&mut self, work: Work) -> Result<(), Failed> {
         self.shared
             .record(Event::Prepared { application: self.application.clone(), work })
@@ -155,7 +161,7 @@ impl Units {
         }
     }
 
-    /// Backs out the unit of work that was begun.
+    /// Backs out the current unit of work.
     pub(super) async fn back_out(&mut self) -> Result<(), Failed> {
         match self.open()?.connection.back().await {
             Ok(()) => Ok(()),
@@ -163,7 +169,8 @@ impl Units {
         }
     }
 
-    /// Whether the unit of work after the last known one was committed. Waits until that is certain.
+    /// Returns whether the unit of work after the last known one was committed. Waits until the outcome is
+    /// certain.
     pub(super) async fn was_committed(&mut self) -> anyhow::Result<bool> {
         if !self.has_state {
             return Ok(false);
@@ -189,21 +196,22 @@ impl Units {
         }
     }
 
-    /// Removes the state message, if that is possible at once.
+    /// Removes the state message, if that is possible without retrying.
     pub(super) async fn end(mut self) {
         if self.has_state
             && self.begin().await.is_ok()
             && self.note_state(false).is_ok()
             && let Some(Open { connection, .. }) = self.open.take()
         {
-            // This commits. If it does not work, a state message that nobody needs stays.
+            // Disconnecting commits the get. If it fails, an unused state message stays on the queue.
             if let Err(error) = connection.disconnect().await {
                 tracing::debug!(%error, "cannot remove a state message");
             }
         }
     }
 
-    /// What a call that failed means.
+    /// Classifies the error of a failed call. A temporary error drops the connection and leaves the unit in
+    /// doubt.
     pub(super) fn failed(&mut self, doing: impl Into<String>, error: ClientError) -> Failed {
         let is_passing = error.is_broken() || is_passing(error.reason());
         if is_passing {
@@ -229,7 +237,7 @@ impl Units {
     }
 
     fn lost(&mut self) -> Failed {
-        // The queue manager backs out what is open when the socket ends.
+        // The queue manager backs out the open unit of work when the socket closes.
         if self.open.take().is_some() {
             self.shared.hardships.mq_breaks.fetch_add(1, Ordering::Relaxed);
         }
@@ -267,7 +275,8 @@ impl Units {
         Ok(())
     }
 
-    /// Whether a queue manager that was never reached is taken for a mistake.
+    /// Returns whether the time for the first connection has passed, after which a failure is treated as a
+    /// configuration error.
     fn is_late(&self) -> bool {
         self.begun.elapsed() >= FIRST_CONNECT_WITHIN
     }
@@ -288,7 +297,8 @@ impl Units {
         Ok(Open { connection, state, replies: None })
     }
 
-    /// The node of a lost connection comes last, because it may be silent.
+    /// Connects to the next address in round-robin order. The node of a lost connection is thus tried last,
+    /// because it may be unresponsive.
     async fn connect_to_next(&mut self) -> Result<Connection, ClientError> {
         let Shared { options, protocols, tls, .. } = &*self.shared;
         let mut to = options.mq.clone();
@@ -333,12 +343,12 @@ impl Units {
     }
 }
 
-/// Options of a get that takes the messages with the descriptor's CorrelId.
+/// Returns get options that select messages by the descriptor's CorrelId.
 pub(super) fn by_correl_id() -> Mqgmo {
     Mqgmo { version: 2, ..Mqgmo::default() }
 }
 
-/// Whether time may change that.
+/// Returns whether a reason code indicates a temporary condition.
 fn is_passing(reason: Reason) -> bool {
     matches!(
         reason,

@@ -1,4 +1,5 @@
-//! A short conversation, whole and cut at every byte, with a device that lives on and with one that crashes.
+//! Tests of a short request-reply exchange: undisturbed, disconnected at every byte, and with a device that
+//! crashes at every write.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,7 +17,7 @@ use tokio::task::JoinSet;
 
 use crate::gateway::Gateway;
 
-/// Longer than anything here takes.
+/// A timeout that no passing test reaches.
 const LONG: Duration = Duration::from_secs(20);
 
 fn name() -> DeviceName {
@@ -36,11 +37,11 @@ fn new_put(text: &str) -> NewPut {
     NewPut { queue, queue_manager: QMgrName::BLANK, message: text_message(queue, text.to_owned()) }
 }
 
-/// Three messages, each answered.
+/// The three requests, each of which gets a reply.
 const ASKED: [&str; 3] = ["one", "two", "three"];
 const ANSWERED: [&str; 3] = ["re: one", "re: two", "re: three"];
 
-/// Takes messages and answers them until there are so many.
+/// Receives messages and replies to them, until `heard` contains `until` messages.
 async fn converse(device: &mut Device, heard: &mut Vec<String>, until: usize) -> Result<(), DeviceError> {
     while heard.len() < until {
         let received = device.next(LONG).await?.expect("a message within the time");
@@ -74,7 +75,7 @@ async fn each_message_comes_once_and_each_answer_arrives() {
     assert_eq!(counts.sessions.load(Ordering::Relaxed), 1);
 }
 
-/// The first connection is cut; those after it are not.
+/// Runs the exchange with `cut` applied to the first connection only. Returns whether it had an effect.
 async fn cut_once(cut: Cut) -> bool {
     let gateway = gateway().await;
     let proxy = Proxy::start(gateway.address.to_string(), move |_| cut).await.unwrap();
@@ -85,7 +86,7 @@ async fn cut_once(cut: Cut) -> bool {
     let mut device = Device::open(DeviceOptions { route, ..options("") }).await.unwrap();
     let mut heard = Vec::new();
     converse(&mut device, &mut heard, 3).await.unwrap();
-    // Nothing more comes.
+    // No further message may arrive.
     let sessions = device.status().sessions;
     assert!(device.settle(LONG).await.unwrap(), "{cut:?}");
     assert!(device.try_next().is_none(), "{cut:?}");
@@ -94,8 +95,8 @@ async fn cut_once(cut: Cut) -> bool {
     proxy.cuts() > 0 || sessions > 1
 }
 
-/// The cuts of a conversation, byte by byte, until one comes too late to matter. Some at a time: each has a gateway
-/// of its own.
+/// Disconnects at each byte offset, until the offset is past the end of the exchange. The cases run
+/// concurrently in groups, each with its own gateway.
 async fn cut_everywhere(cut: fn(u64) -> Cut) {
     let mut at = 0;
     loop {
@@ -127,11 +128,11 @@ async fn cut_before_every_answer() {
     cut_everywhere(Cut::Answer).await;
 }
 
-/// A store that stops the device for ever at one write, before or behind its sync, and says so.
+/// A store that hangs forever at one write, before or after its sync, and notifies the test.
 #[derive(Debug)]
 struct Stopping {
     store: MemoryStore,
-    /// Writes that still go through.
+    /// The number of writes that still succeed.
     left: usize,
     is_synced: bool,
     stopped: mpsc::UnboundedSender<()>,
@@ -155,11 +156,11 @@ impl DeviceStore for Stopping {
     }
 }
 
-/// What an application keeps in its own memory, which survives its device.
+/// The application's own state, which survives a crash of its device.
 #[derive(Default)]
 struct Heard {
     texts: Vec<String>,
-    /// The last one, until it is known to be answered.
+    /// The last message, until its reply is known to be stored.
     open: Option<Uid>,
 }
 
@@ -176,7 +177,7 @@ impl Heard {
         assert!(device.settle(LONG).await.unwrap());
     }
 
-    /// After a crash the device's store says whether the last message was answered.
+    /// After a crash, forgets the last message if the device's store shows that it got no reply.
     fn look(&mut self, disk: &MemoryDisk) {
         if let Some(uid) = self.open.take()
             && disk.content().unused().any(|kept| kept.uid == uid)
@@ -186,7 +187,8 @@ impl Heard {
     }
 }
 
-/// Whether the crash came before all was done.
+/// Runs the exchange with a crash at the given write. Returns whether the crash happened before the exchange
+/// completed.
 async fn crash_at(write: usize, is_synced: bool) -> bool {
     let gateway = gateway().await;
     let disk = MemoryDisk::default();
@@ -232,7 +234,7 @@ async fn a_store_on_disk_hands_out_again_what_was_not_used() {
     device.used(&[first.uid]).await.unwrap();
     let second = device.next(LONG).await.unwrap().unwrap();
     device.put(new_put("before the end")).await.unwrap();
-    // It is locked as long as it lives.
+    // The store is locked while the device is open.
     let error = Device::open(options.clone()).await.unwrap_err();
     assert!(matches!(error, DeviceError::State(StateError::InUse { .. })), "{error}");
     device.close(LONG).await.unwrap();
@@ -256,7 +258,7 @@ async fn an_application_decides() {
     let three = device.next(LONG).await.unwrap().unwrap();
     device.accept(three.uid).await.unwrap();
     assert_eq!(device.accept(three.uid).await, Err(DeviceError::TooLate));
-    // What was released comes again.
+    // The released message is redelivered.
     let again = device.next(LONG).await.unwrap().unwrap();
     assert_eq!((again.uid, again.deliveries), (two.uid, 2));
     device.accept(again.uid).await.unwrap();

@@ -1,4 +1,5 @@
-//! A gateway in memory: `mqe`'s gateway end and area, a store in memory, a listener on the loopback interface.
+//! A minimal test gateway: `mqe`'s gateway end and `Area`, an in-memory store, and a listener on the loopback
+//! interface.
 
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -17,7 +18,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 
-/// Runs until it is dropped.
+/// A test gateway that runs until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Gateway {
     pub(crate) address: SocketAddr,
@@ -31,13 +32,13 @@ struct Core {
     store: MemStore,
     links: HashMap<ConnId, mpsc::UnboundedSender<Said>>,
     next_conn: u64,
-    /// What devices put, in order.
+    /// The payloads that devices put, in order.
     taken: Vec<Bytes>,
-    /// What devices refused for good.
+    /// The payloads that devices rejected permanently.
     dead: Vec<Bytes>,
 }
 
-/// What a turn does; the last is what devices put.
+/// The body of a turn. Its last argument collects the payloads that devices put.
 type Act<'a> = Box<dyn FnOnce(&mut Area, &mut Batch, &mut Vec<AreaEffect>, &mut Vec<Bytes>) + 'a>;
 
 #[derive(Debug)]
@@ -75,7 +76,7 @@ impl Gateway {
         Self { address, core, task }
     }
 
-    /// A message for a device.
+    /// Queues a message for a device.
     pub(crate) fn offer(&self, device: DeviceName, payload: &str) {
         let queue = QName::new("Q").unwrap();
         let mut message = DeviceMessage::new(queue, payload.to_owned().into());
@@ -91,12 +92,12 @@ impl Gateway {
         });
     }
 
-    /// What devices put, in order.
+    /// Returns the payloads that devices put, in order.
     pub(crate) fn taken(&self) -> Vec<String> {
         texts(&self.core.lock().unwrap().taken)
     }
 
-    /// What devices refused for good.
+    /// Returns the payloads that devices rejected permanently.
     pub(crate) fn dead(&self) -> Vec<String> {
         texts(&self.core.lock().unwrap().dead)
     }
@@ -117,7 +118,7 @@ fn now() -> Now {
 }
 
 impl Core {
-    /// One turn: what it wrote is durable when it ends, so all that it said may leave.
+    /// Runs one turn. Its writes are durable when it ends, so all of its output can be sent immediately.
     fn turn(&mut self, act: impl FnOnce(&mut Area, &mut Batch, &mut Vec<AreaEffect>, &mut Vec<Bytes>)) {
         self.boxed_turn(Box::new(act));
     }
@@ -135,7 +136,7 @@ impl Core {
                     self.say(conn, Said::Message(request, head, record.envelope, record.body));
                 }
                 AreaEffect::Close { conn, .. } => self.say(conn, Said::Close),
-                // No message of these tests wants a report.
+                // No message in these tests requests a report.
                 AreaEffect::Owes { id, .. } => unreachable!("{id} owes something"),
                 AreaEffect::DeadLetter { device, uid, place, .. } => {
                     let record = self.store.body(uid.id, place).read().unwrap();
@@ -212,7 +213,7 @@ async fn run(
     said: &mut mpsc::UnboundedReceiver<Said>,
 ) -> std::io::Result<()> {
     let mut buffer = [0; 4096];
-    // Long polls end by the clock.
+    // Long polls time out on these ticks.
     let mut ticks = tokio::time::interval(Duration::from_millis(20));
     loop {
         while let Some(event) = machine.poll_event() {

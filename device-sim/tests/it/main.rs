@@ -1,5 +1,5 @@
-//! The device library over real sockets, against a gateway that is nothing but the protocol's other end and the
-//! store-and-forward area in memory.
+//! Tests of the device library over real sockets, against a minimal gateway: the protocol's other end and an
+//! in-memory device store.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! A device that connects at an interval, or when it is told to.
+//! Tests of a device that connects at an interval or when triggered.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,5 +1,5 @@
-//! Guards around the code of exits: a panic becomes an error, and so does a call that does not end in time, if it
-//! awaits. One that computes or blocks without end is the pool's concern.
+//! Guards that turn an exit's panics and timeouts into errors. A timeout only interrupts a call that awaits.
+//! The pool handles calls that block or spin forever.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -11,13 +11,14 @@ use crate::ExitError;
 
 type Call<'a, T> = Pin<Box<dyn Future<Output = Result<T, ExitError>> + Send + 'a>>;
 
-/// Runs code of an exit; a panic in it becomes [`ExitError::Panicked`].
+/// Runs exit code, converting a panic into [`ExitError::Panicked`].
 pub(crate) fn caught<T>(call: &'static str, code: impl FnOnce() -> T) -> Result<T, ExitError> {
-    // Nobody sees what the panic left half-done: the message is thrown away, and an exit's own state is its affair.
+    // Asserting unwind safety is acceptable because the message is discarded after a panic, and the exit is
+    // responsible for its own state.
     catch_unwind(AssertUnwindSafe(code)).map_err(|payload| ExitError::Panicked { call, why: text(payload) })
 }
 
-/// Awaits a call of an exit: panics when it is made, polled and dropped are caught, and at the end of `limit` it is
+/// Awaits an exit call, cancelling it after `limit`. Catches panics while the future is created, polled or
 /// dropped.
 pub(crate) async fn guarded<'a, T>(
     call: &'static str,
@@ -33,7 +34,7 @@ pub(crate) async fn guarded<'a, T>(
 
 struct Guarded<'a, T> {
     call: &'static str,
-    /// Gone when it has ended.
+    /// The call's future, or `None` once it has been dropped.
     future: Option<Call<'a, T>>,
 }
 
@@ -61,7 +62,7 @@ impl<T> Future for Guarded<'_, T> {
 
 impl<T> Drop for Guarded<'_, T> {
     fn drop(&mut self) {
-        // The call is being given up for its time; a panic on top changes nothing.
+        // The call is being cancelled after a timeout, so a panic in its destructor can be ignored.
         let _ = self.end();
     }
 }

@@ -1,5 +1,5 @@
-//! An instance: a thread with a runtime of its own (or a task, in simulations) and an exit object for each place of the chain. What it works on
-//! lies on its [`Desk`], from which the pool takes it when the instance is late.
+//! A chain instance: a worker thread with its own runtime (a task in simulations) and its own object for each
+//! exit. The current job is kept in a shared [`Desk`], so that the pool can take it back after a timeout.
 
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -16,7 +16,8 @@ use crate::{
     Direction, ExitContext, ExitError, ExitMessage, ExitResponse, InitContext, OnFailure, Origin, ReceiveExit,
 };
 
-/// What an instance is doing, seen by its thread and by the pool. Held for a few lines, never while an exit runs.
+/// The state that an instance shares with the pool. The lock is held only briefly, and never while an exit
+/// runs.
 pub(super) struct Desk {
     number: usize,
     place: Place,
@@ -24,24 +25,24 @@ pub(super) struct Desk {
 }
 
 enum Doing {
-    /// Starting its exits.
+    /// The instance is starting its exits.
     Starting { since: Instant },
-    /// Waiting for work.
+    /// The instance is waiting for a job.
     Idle,
-    /// At an exit with a message.
+    /// The instance is running the exit at index `exit` on a message.
     Working { job: Box<Job>, exit: usize, since: Instant },
-    /// Given up by the pool: whatever it still returns is nobody's.
+    /// The pool has abandoned the instance, and ignores any result that it still produces.
     Abandoned,
 }
 
-/// What the watch finds on a desk.
+/// The result of checking an instance for a timeout.
 pub(super) enum Found {
     Idle,
-    /// It has until then.
+    /// The instance is busy, and times out at this deadline.
     Until(Instant),
-    /// It was late in its start and is abandoned now.
+    /// The instance timed out during startup, and has been abandoned.
     LateStart,
-    /// It was late at this exit and is abandoned now; the job is the finder's.
+    /// The instance timed out in this exit, and has been abandoned. The caller takes over the job.
     Late {
         job: Box<Job>,
         exit: usize,
@@ -53,7 +54,7 @@ impl Desk {
         Self { number, place, doing: Mutex::new(Doing::Starting { since: place.now() }) }
     }
 
-    /// Looks whether the instance is late, and abandons it if so.
+    /// Checks whether the instance has timed out, and abandons it if so.
     pub(super) fn look(
         &self,
         now: Instant,
@@ -75,7 +76,7 @@ impl Desk {
         }
     }
 
-    /// Puts a job on the desk; gives it back if the instance has been abandoned meanwhile.
+    /// Assigns a job to the instance. Returns the job if the instance has been abandoned.
     pub(super) fn put(&self, job: Box<Job>) -> Result<(), Box<Job>> {
         let mut doing = locked(&self.doing);
         if matches!(*doing, Doing::Abandoned) {
@@ -89,7 +90,7 @@ impl Desk {
         matches!(*locked(&self.doing), Doing::Abandoned)
     }
 
-    /// The start is over. False if it was late.
+    /// Marks the startup as complete. Returns `false` if the instance has been abandoned.
     fn idle(&self) -> bool {
         let mut doing = locked(&self.doing);
         if matches!(*doing, Doing::Abandoned) {
@@ -99,8 +100,8 @@ impl Desk {
         true
     }
 
-    /// Settles the last message and takes the next one. None when the job is done, and its verdicts are on their
-    /// way, or when the instance has been abandoned.
+    /// Records the outcome of the previous message and returns the next one. Returns `None` if the instance
+    /// has been abandoned, or if the job is complete, in which case the verdicts are sent.
     fn next(&self, ending: Option<Ending>) -> Option<Turn> {
         let mut doing = locked(&self.doing);
         let Doing::Working { job, exit, since } = &mut *doing else { return None };
@@ -119,7 +120,8 @@ impl Desk {
         None
     }
 
-    /// The current message goes into an exit. False if the instance has been abandoned.
+    /// Records that the current message enters the exit at index `at`. Returns `false` if the instance has
+    /// been abandoned.
     fn enter(&self, at: usize, input: Option<ExitMessage>, now: Instant) -> bool {
         let mut doing = locked(&self.doing);
         let Doing::Working { job, exit, since } = &mut *doing else { return false };
@@ -129,15 +131,15 @@ impl Desk {
     }
 }
 
-/// An exit of this instance and its memory.
+/// One exit of this instance, with its contexts.
 struct Seat {
     exit: Arc<dyn ReceiveExit>,
     init: InitContext,
     context: ExitContext,
 }
 
-/// Starts the thread, or the task. `ready` gets whether one of its exits is serial, or why they could not be started; `ended` is
-/// dropped at the very end.
+/// Spawns the instance's thread or task. `ready` receives whether any exit is serial, or the startup error.
+/// `ended` is dropped when the instance terminates.
 pub(super) fn spawn(
     pool: &Arc<Pool>,
     desk: Arc<Desk>,
@@ -155,7 +157,7 @@ pub(super) fn spawn(
     }
     let body = move || {
         let _ended = ended;
-        // All drivers that are compiled in: an exit may use timers and sockets.
+        // Enable all drivers, because an exit may use timers and sockets.
         match tokio::runtime::Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => runtime.block_on(serve(&pool, &desk, ready)),
             Err(error) => pool.not_started(ready, ExitError::Thread(error)),
@@ -192,11 +194,12 @@ async fn serve(pool: &Arc<Pool>, desk: &Desk, ready: oneshot::Sender<Result<bool
             info!(exit = plan.config.display_name(), %error, "an exit failed during shutdown");
         }
     }
-    // Their destructors are code of exits too.
+    // Destructors are exit code too, and may panic.
     let _ = caught("drop", || drop(seats));
 }
 
-/// Makes and starts the exits. Those that were started are in `seats`, also when a later one fails.
+/// Creates and initializes the exits, and returns whether any is serial. On failure, `seats` holds the exits
+/// created so far.
 async fn open(pool: &Pool, instance: usize, seats: &mut Vec<Seat>) -> Result<bool, ExitError> {
     let mut serial = false;
     for (place, plan) in pool.exits.iter().enumerate() {
@@ -211,7 +214,7 @@ async fn open(pool: &Pool, instance: usize, seats: &mut Vec<Seat>) -> Result<boo
             instance,
             gateway_names: Arc::clone(&pool.gateway_names),
         };
-        // The first message brings its own origin.
+        // The origin is a placeholder until the first message sets it.
         let context = ExitContext::new(init.clone(), Origin::new("", Direction::FromMq));
         seats.push(Seat { exit, init, context });
         let Seat { exit, init, .. } = &seats[place];
@@ -220,10 +223,10 @@ async fn open(pool: &Pool, instance: usize, seats: &mut Vec<Seat>) -> Result<boo
     Ok(serial)
 }
 
-/// Takes jobs until the chain is closed or this instance is abandoned.
+/// Runs jobs until the chain is closed or this instance is abandoned.
 async fn work(pool: &Arc<Pool>, desk: &Desk, seats: &mut [Seat]) {
     loop {
-        // Made before the look, so that nothing that comes after it is missed.
+        // Register before checking for a job, so that no notification is missed.
         let changed = pool.changed.notified();
         match pool.next_job(desk) {
             Next::Job => {
@@ -237,7 +240,7 @@ async fn work(pool: &Arc<Pool>, desk: &Desk, seats: &mut [Seat]) {
                 if desk.is_abandoned() {
                     return;
                 }
-                // Lets tasks run that exits have spawned, also when jobs never run out.
+                // Let tasks spawned by exits run, even if the job queue is never empty.
                 tokio::task::yield_now().await;
             }
             Next::Wait => changed.await,
@@ -246,7 +249,7 @@ async fn work(pool: &Arc<Pool>, desk: &Desk, seats: &mut [Seat]) {
     }
 }
 
-/// Takes a message through the exits. None if the instance has been abandoned on the way.
+/// Runs a message through the exits. Returns `None` if the instance is abandoned in the meantime.
 async fn pass(pool: &Pool, desk: &Desk, seats: &mut [Seat], turn: Turn) -> Option<Ending> {
     let Turn { mut message, number, from_exit, .. } = turn;
     let mut now = pool.place.now();
@@ -267,7 +270,7 @@ async fn pass(pool: &Pool, desk: &Desk, seats: &mut [Seat], turn: Turn) -> Optio
         let (exit, context) = (&seat.exit, &mut seat.context);
         let result = guarded("receive", config.time_limit, || exit.receive(context, &mut message)).await;
         if desk.is_abandoned() {
-            // It was counted when it was given up.
+            // The pool already counted this call when it abandoned the instance.
             return None;
         }
         let before = std::mem::replace(&mut now, pool.place.now());
@@ -312,7 +315,7 @@ async fn pass(pool: &Pool, desk: &Desk, seats: &mut [Seat], turn: Turn) -> Optio
     Some(Ending::Pass(message))
 }
 
-/// What a failure means for the message; none if it passes.
+/// Returns the outcome of a message whose exit failed, or `None` if the message continues to the next exit.
 pub(super) fn failure(on_failure: OnFailure, exit: &str, error: &ExitError) -> Option<Ending> {
     let why = format!("exit {exit}: {error}");
     match on_failure {

@@ -1,5 +1,5 @@
-//! A slice of a batch on its way through an instance. Its messages and verdicts lie where the pool can take them
-//! away from an instance that does not return: nothing of it is on that instance's stack alone.
+//! A job: one slice of a batch, processed by one instance. Its messages and verdicts are never held only on
+//! the instance's stack, so the pool can recover them from an instance that hangs.
 
 use std::vec;
 
@@ -9,36 +9,36 @@ use tokio::sync::oneshot;
 use super::Verdict;
 use crate::ExitMessage;
 
-/// Messages that have no verdict yet, and the verdicts of those before them.
+/// The unprocessed messages of a slice, and the verdicts so far.
 pub(super) struct Job {
     waiting: vec::IntoIter<ExitMessage>,
-    /// A message that goes on behind an exit that was late.
+    /// A message that resumes after an exit that timed out.
     resumed: Option<Turn>,
-    /// The message that an instance has.
+    /// The message that an instance is processing.
     current: Option<Current>,
     next_number: u64,
     verdicts: Vec<Verdict>,
     reply: oneshot::Sender<Vec<Verdict>>,
 }
 
-/// A message for an instance.
+/// A message for an instance to process.
 pub(super) struct Turn {
     pub(super) message: ExitMessage,
-    /// As it came, before any exit.
+    /// The message before any exit changed it.
     original: ExitMessage,
     pub(super) number: u64,
-    /// The first exit that it has not passed.
+    /// The index of the first exit that has yet to run.
     pub(super) from_exit: usize,
 }
 
 struct Current {
     original: ExitMessage,
     number: u64,
-    /// What the exit that has it was given, if a failure lets it pass.
+    /// The input to the current exit. Kept only if the message passes when that exit fails.
     input: Option<ExitMessage>,
 }
 
-/// How a message ended.
+/// The outcome of running the exits on a message.
 pub(super) enum Ending {
     Pass(ExitMessage),
     Undelivered { reason: Reason, why: String },
@@ -57,7 +57,7 @@ impl Job {
         Self { waiting, resumed: None, current: None, next_number: first_number, verdicts, reply }
     }
 
-    /// The next message; none when all have their verdict, or when nobody waits for it any more.
+    /// Returns the next message, or `None` if all have a verdict or the caller has stopped waiting.
     pub(super) fn next(&mut self) -> Option<Turn> {
         if self.reply.is_closed() {
             return None;
@@ -71,14 +71,14 @@ impl Job {
         Some(turn)
     }
 
-    /// Remembers what the current message's next exit is given.
+    /// Saves the input to the exit that is about to run.
     pub(super) fn keep_input(&mut self, input: Option<ExitMessage>) {
         if let Some(current) = &mut self.current {
             current.input = input;
         }
     }
 
-    /// The current message has ended.
+    /// Records the verdict for the current message.
     pub(super) fn settle(&mut self, ending: Ending) {
         let Some(current) = self.current.take() else { return };
         match ending {
@@ -92,7 +92,7 @@ impl Job {
         }
     }
 
-    /// The current message goes on behind the exit that has it, as if that had not been called.
+    /// Makes the current message resume after `exit`, as if that exit had not been called.
     pub(super) fn skip_exit(&mut self, exit: usize) {
         self.resumed = self.current.take().map(|current| Turn {
             message: current.input.unwrap_or_else(|| current.original.clone()),
@@ -102,18 +102,18 @@ impl Job {
         });
     }
 
-    /// Nothing of what has no verdict is run any more.
+    /// Gives every remaining message the verdict [`Verdict::Stopped`].
     pub(super) fn stop(&mut self, why: &str) {
         let begun = usize::from(self.current.take().is_some()) + usize::from(self.resumed.take().is_some());
         self.end_all(begun, &Verdict::Stopped { why: why.to_owned() });
     }
 
-    /// Whether all messages have their verdict.
+    /// Returns whether all messages have a verdict.
     pub(super) fn is_done(&self) -> bool {
         self.current.is_none() && self.resumed.is_none() && self.waiting.as_slice().is_empty()
     }
 
-    /// Gives the verdicts to the caller, if that still waits.
+    /// Sends the verdicts to the caller, if it is still waiting.
     pub(super) fn finish(self) {
         let _ = self.reply.send(self.verdicts);
     }

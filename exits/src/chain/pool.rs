@@ -1,6 +1,6 @@
-//! Queue, instances and watch. Whoever waits for verdicts also watches: each waiter looks at all desks when the next
-//! one could be late, so no thread has to exist for it, and a source that goes away leaves nobody unwatched that
-//! another one needs.
+//! The job queue, the instances and timeout detection. There is no watchdog thread: every task that waits for
+//! verdicts checks all instances at the earliest deadline. If one source stops waiting, the remaining ones
+//! still monitor the instances that they depend on.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -18,21 +18,22 @@ use super::stats::{ChainStatus, ExitStats, compare};
 use super::{ExitPlan, Place, Verdict};
 use crate::{ExitError, ExitMessage};
 
-/// An exit that awaits is cancelled at its limit by its own instance; one that does not is given up this much later.
+/// The time after an exit's limit at which its instance is abandoned. An exit that awaits is cancelled at the
+/// limit by its own instance, so this applies only to exits that block.
 const GRACE: Duration = Duration::from_millis(200);
-/// Work that is worth the waking of another thread.
+/// The minimum work per slice that justifies waking another thread.
 const SLICE_WORTH_NS: u64 = 50_000;
 
-/// What the instances of a chain share.
+/// The state shared by the instances of a chain.
 pub(super) struct Pool {
     pub(super) exits: Vec<ExitPlan>,
     pub(super) stats: Vec<ExitStats>,
     pub(super) gateway_names: Arc<[QMgrName]>,
     pub(super) place: Place,
-    /// Notified when there is a job or the chain is closed.
+    /// Notified when a job is queued or the chain is closed.
     pub(super) changed: Notify,
     state: Mutex<State>,
-    /// Messages that were given numbers.
+    /// The number of messages submitted so far, used to assign message numbers.
     numbered: AtomicU64,
     abandoned_max: usize,
 }
@@ -44,7 +45,7 @@ struct State {
     next_instance: usize,
     abandoned: u64,
     abandoned_now: usize,
-    /// Why no job is taken any more.
+    /// The reason why the chain stopped accepting jobs.
     stopped: Option<String>,
     closed: bool,
 }
@@ -54,15 +55,15 @@ struct Member {
     ended: oneshot::Receiver<()>,
 }
 
-/// What an instance does next.
+/// An instance's next action.
 pub(super) enum Next {
-    /// What lies on its desk now.
+    /// Run the job assigned to this instance.
     Job,
     Wait,
     End,
 }
 
-/// A slice that has been submitted.
+/// A handle to the verdicts of a submitted slice.
 pub(super) struct Slice {
     count: usize,
     verdicts: oneshot::Receiver<Vec<Verdict>>,
@@ -83,12 +84,12 @@ impl Pool {
             changed: Notify::new(),
             state: Mutex::default(),
             numbered: AtomicU64::new(0),
-            // At most one for two cores: one that spins takes a whole core.
+            // Allow one abandoned thread per two cores, because a spinning thread occupies a whole core.
             abandoned_max: (cores / 2).max(1),
         }
     }
 
-    /// One of the same exits, which has not started any.
+    /// Returns a new pool with the same exits and no running instances.
     pub(super) fn anew(&self) -> Self {
         let new = Self::new(self.exits.clone(), Arc::clone(&self.gateway_names), 1, self.place);
         Self { abandoned_max: self.abandoned_max, ..new }
@@ -98,7 +99,7 @@ impl Pool {
         self.exits.is_empty()
     }
 
-    /// Starts `instances` of them; only one if an exit is serial, which the first one tells.
+    /// Starts `instances` instances, or only one if the first reports that an exit is serial.
     pub(super) async fn start(self: &Arc<Self>, instances: usize) -> Result<(), ExitError> {
         if self.has_no_exits() {
             return Ok(());
@@ -119,7 +120,7 @@ impl Pool {
         let limit = self.start_limit();
         match tokio::time::timeout(limit, ready).await {
             Ok(Ok(result)) => result,
-            // The sender is gone without a word: the thread is.
+            // The sender was dropped without a result, so the thread has terminated.
             Ok(Err(_)) => Err(ExitError::failed("an exit chain instance stopped during startup")),
             Err(_) => Err(ExitError::Late { call: "exit chain startup", limit }),
         }
@@ -138,7 +139,7 @@ impl Pool {
         Ok(is_ready)
     }
 
-    /// Puts a batch into the queue, in slices.
+    /// Splits a batch into slices and queues them.
     pub(super) fn submit(&self, batch: Vec<ExitMessage>) -> Vec<Slice> {
         let mut number = self.numbered.fetch_add(batch.len() as u64, Relaxed) + 1;
         let mut state = locked(&self.state);
@@ -166,8 +167,8 @@ impl Pool {
         slices
     }
 
-    /// How many slices a batch is worth: with quick exits one, with slow ones as many as it has messages, so that all
-    /// instances have something to do to its end.
+    /// Returns the number of slices for a batch. Fast exits get one slice. Slow exits get up to one per
+    /// message, so that all instances stay busy until the batch is complete.
     fn slices(&self, messages: usize, instances: usize) -> usize {
         if instances <= 1 {
             return 1;
@@ -185,7 +186,7 @@ impl Pool {
         usize::try_from(work_ns / SLICE_WORTH_NS).unwrap_or(max).clamp(1, max)
     }
 
-    /// Waits for a slice, and watches all instances meanwhile.
+    /// Waits for a slice's verdicts, checking all instances for timeouts in the meantime.
     pub(super) async fn watch(self: &Arc<Self>, slice: Slice) -> Vec<Verdict> {
         let Slice { count, mut verdicts } = slice;
         let mut next_look = self.place.now() + self.shortest_limit();
@@ -201,14 +202,14 @@ impl Pool {
                 Err(_) => {}
             }
             let now = self.place.now();
-            // A whole process that stood still (a suspended machine) is not the exits' fault: once, they get time to
-            // catch up.
+            // If the whole process was stalled, for example on a suspended host, give the exits one grace
+            // period to catch up.
             stalled = !stalled && now > next_look + GRACE;
             next_look = if stalled { now + GRACE } else { self.look(now) };
         }
     }
 
-    /// Looks at all desks; gives up the instances that are late. Says when to look again.
+    /// Abandons the instances that have timed out. Returns the time of the next check.
     fn look(self: &Arc<Self>, now: Instant) -> Instant {
         let mut state = locked(&self.state);
         let mut next_look = now + self.shortest_limit();
@@ -233,8 +234,8 @@ impl Pool {
         next_look
     }
 
-    /// An instance was late: its message ends by the exit's policy, and another instance goes on, if there may be
-    /// another one.
+    /// Handles a timed-out instance. Applies the exit's failure policy to the current message and starts a
+    /// replacement, or stops the chain if too many instances are abandoned.
     fn give_up(self: &Arc<Self>, state: &mut State, found: Found) {
         state.abandoned += 1;
         state.abandoned_now += 1;
@@ -283,7 +284,7 @@ impl Pool {
         }
     }
 
-    /// The next job for an instance.
+    /// Assigns the next queued job to an instance, if there is one.
     pub(super) fn next_job(&self, desk: &Desk) -> Next {
         let mut state = locked(&self.state);
         if state.closed || desk.is_abandoned() {
@@ -300,8 +301,8 @@ impl Pool {
         }
     }
 
-    /// An instance could not be started: whoever waits for its start is told, and one that replaces another stops
-    /// the chain.
+    /// Reports an instance's startup error to the caller that is waiting for it. A replacement instance has
+    /// no such caller, so its failure stops the chain.
     pub(super) fn not_started(&self, ready: oneshot::Sender<Result<bool, ExitError>>, error: ExitError) {
         let why = error.to_string();
         if ready.send(Err(error)).is_err() {
@@ -309,14 +310,14 @@ impl Pool {
         }
     }
 
-    /// A thread has come to its end; if it had been given up, its core is free again.
+    /// Records that an instance has terminated. If it was abandoned, it stops counting towards the limit.
     pub(super) fn returned(&self, desk: &Desk) {
         if desk.is_abandoned() {
             locked(&self.state).abandoned_now -= 1;
         }
     }
 
-    /// No job is run any more; those in the queue stay where they came from.
+    /// Stops the chain. Queued jobs are not run, and their messages stay at their source.
     fn stop(&self, state: &mut State, why: &str) {
         if state.stopped.is_none() {
             error!(why, "the exit chain has stopped; fix the cause, then reload the exits");
@@ -328,7 +329,7 @@ impl Pool {
         }
     }
 
-    /// Lets all instances end when they have done what they are at.
+    /// Signals all instances to terminate after their current job. Queued jobs are not run.
     pub(super) fn close(&self) {
         let mut state = locked(&self.state);
         state.closed = true;
@@ -340,7 +341,7 @@ impl Pool {
         self.changed.notify_waiters();
     }
 
-    /// Waits until all instances that are not abandoned have ended, but not for ever.
+    /// Waits, with a timeout, until all instances that are not abandoned have terminated.
     pub(super) async fn ended(&self) {
         let members = std::mem::take(&mut locked(&self.state).instances);
         let limit = self.start_limit() + self.exits.iter().map(|exit| exit.config.time_limit).sum();
@@ -394,8 +395,8 @@ impl fmt::Debug for Pool {
     }
 }
 
-/// Locks for a few lines. What a panic would leave half-done is only counted and queued, so a poisoned lock is as
-/// good as another.
+/// Locks a mutex, ignoring poisoning. The critical sections are short and only update counters and queues, so
+/// the data remains usable after a panic.
 pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,4 +1,4 @@
-//! What exits have done: counters that instances add to, and the status made of them.
+//! Exit statistics: the counters that instances update, and the status built from them.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -7,7 +7,7 @@ use serde::{Serialize, Serializer};
 
 use crate::ExitError;
 
-/// Counters of one exit, over all instances.
+/// The counters of one exit, summed over all instances.
 #[derive(Debug, Default)]
 pub(super) struct ExitStats {
     calls: AtomicU64,
@@ -17,7 +17,7 @@ pub(super) struct ExitStats {
     refused: AtomicU64,
     total_ns: AtomicU64,
     max_ns: AtomicU64,
-    /// It answered MQXCC_SUPPRESS_EXIT.
+    /// Whether the exit has returned MQXCC_SUPPRESS_EXIT.
     suppressed: AtomicBool,
 }
 
@@ -42,7 +42,7 @@ impl ExitStats {
         self.refused.fetch_add(1, Relaxed);
     }
 
-    /// True the first time.
+    /// Marks the exit as suppressed. Returns `true` if it was not suppressed before.
     pub(super) fn suppress(&self) -> bool {
         !self.suppressed.swap(true, Relaxed)
     }
@@ -51,7 +51,7 @@ impl ExitStats {
         self.suppressed.load(Relaxed)
     }
 
-    /// Calls and nanoseconds.
+    /// Returns the number of calls and their total duration in nanoseconds.
     pub(super) fn load(&self) -> (u64, u64) {
         (self.calls.load(Relaxed), self.total_ns.load(Relaxed))
     }
@@ -89,7 +89,7 @@ pub struct ChainStatus {
     pub abandoned_now: usize,
     /// The limit for `abandoned_now`, above which the chain stops.
     pub abandoned_max: usize,
-    /// Why the chain has stopped, if it has. A stopped chain must be reloaded.
+    /// The reason why the chain has stopped, if it has. A stopped chain must be reloaded.
     pub stopped: Option<String>,
 }
 
@@ -122,7 +122,7 @@ pub struct ExitStatus {
     pub suppressed: bool,
 }
 
-/// Adds the shares and finds the slowest.
+/// Sets each exit's share of the total time, and returns the name of the slowest exit.
 pub(super) fn compare(exits: &mut [ExitStatus]) -> Option<String> {
     let total: Duration = exits.iter().map(|exit| exit.total).sum();
     if total.is_zero() {

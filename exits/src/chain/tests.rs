@@ -1,4 +1,5 @@
-//! The chain under exits that behave and exits that do not. What an exit does with a message stands in its payload.
+//! Tests of the chain with well-behaved and misbehaving exits. A message's payload selects what the exit
+//! does.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
@@ -13,10 +14,10 @@ use crate::{
     Direction, ExitContext, ExitResponse, InitContext, OnFailure, Origin, ReceiveExit, STOPPED_BY_MSG_EXIT,
 };
 
-/// Long enough for the slowest machine; nothing waits that long when all is well.
+/// A timeout that is long enough for the slowest machine. A passing test never reaches it.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// What tests see of the exits, and the way out for those that would never return.
+/// Records the exits' activity, and lets a test release exits that would otherwise spin forever.
 #[derive(Default)]
 struct Seen {
     release: AtomicBool,
@@ -41,7 +42,7 @@ impl Seen {
     }
 }
 
-/// Does what the payload says; marks what it has seen with `!`.
+/// An exit that performs the action named in the payload, and appends `!` to each message.
 struct Scripted(Arc<Seen>);
 
 #[async_trait]
@@ -79,7 +80,7 @@ impl ReceiveExit for Scripted {
         };
         self.0.calls.lock().unwrap().push(call);
         message.payload_mut()?.append(b"!");
-        // "first: panic" is done by the exit named so.
+        // A payload such as "first: panic" applies only to the exit named "first".
         let (exit, act) = payload.split_once(": ").unwrap_or((cx.exit_name(), &payload));
         if exit != cx.exit_name() {
             return Ok(ExitResponse::Ok);
@@ -107,7 +108,7 @@ impl ReceiveExit for Scripted {
             "leave" => return Ok(ExitResponse::SuppressExit),
             text => {
                 if let Some(ms) = text.strip_prefix("take ") {
-                    // An exit that takes its time, and always the same.
+                    // Simulate an exit that takes a fixed time.
                     let takes = Duration::from_millis(ms.parse().unwrap());
                     let _ = tokio::time::timeout(takes, std::future::pending::<()>()).await;
                 }
@@ -121,7 +122,7 @@ impl ReceiveExit for Scripted {
     }
 }
 
-/// Like [`Scripted`], but there may be only one.
+/// A serial variant of [`Scripted`].
 struct Serial(Scripted);
 
 #[async_trait]
@@ -178,7 +179,8 @@ fn payload(message: &ExitMessage) -> String {
     String::from_utf8_lossy(message.payload().unwrap()).into_owned()
 }
 
-/// Runs a batch and says it in words: what passed, what did not and why.
+/// Runs a batch and returns each verdict as text: the payload if the message passed, and otherwise the
+/// reason.
 async fn run<T: AsRef<str>>(chain: &Chain, payloads: &[T]) -> Vec<String> {
     let batch: Vec<ExitMessage> = payloads.iter().map(|text| message(text.as_ref())).collect();
     let verdicts = tokio::time::timeout(DEADLINE, chain.run(batch)).await.expect("runs in time");
@@ -195,7 +197,7 @@ async fn run<T: AsRef<str>>(chain: &Chain, payloads: &[T]) -> Vec<String> {
     verdicts.into_iter().zip(payloads).map(say).collect()
 }
 
-/// Waits for something that happens on another thread.
+/// Waits until another thread makes the condition true.
 async fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
     let until = Instant::now() + DEADLINE;
     while !is_so() {
@@ -280,7 +282,7 @@ async fn a_dry_run_changes_nothing() {
     }
     assert!(chain.status().exits.iter().all(|exit| exit.calls == 0));
     assert_eq!(std::fs::read_to_string(&file).unwrap_or_default(), "");
-    // The one token is still there.
+    // The dry runs did not consume the rate limit's only token.
     let verdicts = chain.run(vec![to(Origin::new("hq", Direction::FromMq))]).await;
     assert!(matches!(verdicts[..], [Verdict::Pass(_)]), "{verdicts:?}");
     chain.term().await;
@@ -505,7 +507,7 @@ async fn start_error(kind: &str, data: &str) -> String {
         ..exit("two").with_data(data)
     };
     let error = start(&seen, vec![exit("one"), bad], 2).await.unwrap_err().to_string();
-    // Those of the first instance that were started are ended.
+    // The exits that the first instance did start must be shut down.
     eventually("the end", || seen.terms.load(SeqCst) >= seen.inits.load(SeqCst)).await;
     error
 }
@@ -547,7 +549,7 @@ async fn an_exit_whose_start_never_returns_does_not_hold_up_the_caller() {
 async fn a_reload_lets_batches_end_and_the_next_one_sees_the_new_exits() {
     let (old, new) = (Arc::new(Seen::default()), Arc::new(Seen::default()));
     let chain = Arc::new(chain(&old, vec![exit("old")], 2).await);
-    // A batch is at work while the exits are started anew.
+    // Reload while a batch is running.
     let running = tokio::spawn({
         let chain = Arc::clone(&chain);
         async move { run(&chain, &["sleep 50", "a", "b"]).await }
@@ -559,12 +561,12 @@ async fn a_reload_lets_batches_end_and_the_next_one_sees_the_new_exits() {
     assert_eq!(run(&chain, &["c"]).await.len(), 1);
     assert_eq!((old.of("old").len(), new.of("new").len(), new.terms.load(SeqCst)), (3, 1, 0));
     assert_eq!(chain.status().exits[0].calls, 1);
-    // One that cannot be started is none to go on with.
+    // If the new chain fails to start, the current one keeps working.
     assert!(start(&new, vec![exit("new").with_data("init fails")], 1).await.is_err());
     assert_eq!(run(&chain, &["d"]).await.len(), 1);
 }
 
-/// Who reloads often would have no limit else.
+/// Otherwise frequent reloads would defeat the rate limit.
 #[tokio::test(start_paused = true)]
 async fn what_instances_share_stays_over_a_reload_that_does_not_change_it() {
     let registry = Registry::with_shipped();

@@ -12,8 +12,9 @@ use crate::{DataOptions, ExitError};
 /// ALTER CHANNEL(SHOPS.IN) CHLTYPE(RCVR) SCYEXIT('allow-partners') SCYDATA('qmgr=SHOP*|HQ from=10.1.*')
 /// ```
 ///
-/// `qmgr` and `from` (the address) are lists separated by `|`, in which `*` matches any characters. The partner must be on
-/// every list that is given. The queue manager name is reported by the partner and not verified, and a client has none.
+/// `qmgr` and `from` (the address) are lists separated by `|`, in which `*` matches any characters. The
+/// partner must be on every list that is given. The queue manager name is reported by the partner and not
+/// verified, and a client has none.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AllowPartners {
     q_mgrs: Option<Vec<String>>,
@@ -40,7 +41,7 @@ impl AllowPartners {
     }
 }
 
-/// Returns the pattern in the form in which addresses are printed.
+/// Validates an address pattern, and normalizes it to the form in which addresses are printed.
 fn address_pattern(pattern: &str) -> Result<String, &'static str> {
     if let Ok(address) = pattern.parse::<std::net::IpAddr>() {
         return Ok(address.to_canonical().to_string());

@@ -1,4 +1,5 @@
-//! CHADEXIT: whether, and how, a channel is defined for a caller. Checking the values is MQSC's.
+//! CHADEXIT: decides whether and how a channel is automatically defined for a caller. The MQSC layer
+//! validates the resulting values.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +8,13 @@ use async_trait::async_trait;
 use super::{ChannelContext, ChannelExit, ChannelExits, EndedByExit};
 use crate::ExitError;
 
-/// Decides whether to define a channel that a partner requests but that does not exist. Requires CHAD(ENABLED).
+/// Decides whether to define a channel that a partner requests but that does not exist. Requires
+/// CHAD(ENABLED).
 #[async_trait]
 pub trait AutoDefinitionExit: ChannelExit {
-    /// Called before a receiver (MQXR_AUTO_RECEIVER) or server-connection channel (MQXR_AUTO_SVRCONN) is defined. The name and
-    /// CHLTYPE cannot be changed. If a value is invalid for its attribute, or the exit fails, the channel is not defined.
+    /// Called before a receiver (MQXR_AUTO_RECEIVER) or server-connection channel (MQXR_AUTO_SVRCONN) is
+    /// defined. The name and CHLTYPE cannot be changed. If a value is invalid for its attribute, or the exit
+    /// fails, the channel is not defined.
     async fn define(
         &mut self,
         channel: &ChannelContext,
@@ -29,7 +32,8 @@ pub enum AutoDefinitionResponse {
     Refuse(String),
 }
 
-/// A channel's attributes, keyed by MQSC keyword. Values are as DISPLAY shows them, without quoting or case folding.
+/// A channel's attributes, keyed by MQSC keyword. Values are as DISPLAY shows them, without quoting or case
+/// folding.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ChannelDefinition(BTreeMap<String, Vec<String>>);
 

@@ -9,7 +9,8 @@ use super::{ChannelContext, ChannelExit, SegmentExit, SegmentResponse};
 use crate::{DataOptions, ExitError};
 
 const HEADERS: usize = SegmentKind::Tsh.header_length() + Msh::WHOLE;
-/// More than any segment: what does not fit is refused for its length.
+/// The size of the output buffer. It exceeds every segment size, so output that fills it is rejected as too
+/// long.
 const ROOM: usize = 64 * 1024;
 
 /// `deflate`: a send and receive exit that compresses segments.
@@ -20,13 +21,14 @@ const ROOM: usize = 64 * 1024;
 /// SENDEXIT('deflate') RCVEXIT('deflate')
 /// ```
 ///
-/// SENDDATA may specify `level=1` (fastest, the default) to `level=9`. Segment headers stay uncompressed. The data after them
-/// forms one raw deflate stream (RFC 1951) per direction, flushed after each segment, so short messages benefit from earlier
-/// ones.
+/// SENDDATA may specify `level=1` (fastest, the default) to `level=9`. Segment headers stay uncompressed. The
+/// data after them forms one raw deflate stream (RFC 1951) per direction, flushed after each segment, so
+/// short messages benefit from earlier ones.
 #[derive(Debug)]
 pub struct Deflate {
     level: Compression,
-    /// An object works in one direction, and makes the state of that one only.
+    /// The compressor. Each object handles only one direction, so this and `unpacker` are created on first
+    /// use.
     packer: Option<Compress>,
     unpacker: Option<Decompress>,
     room: Vec<u8>,
@@ -49,7 +51,7 @@ impl ChannelExit for Deflate {}
 
 #[async_trait]
 impl SegmentExit for Deflate {
-    /// Data that cannot be compressed grows by the headers of its blocks.
+    /// Reserves space for deflate's block headers, by which incompressible data grows.
     fn space(&self) -> u32 {
         256
     }

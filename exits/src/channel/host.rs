@@ -1,5 +1,5 @@
-//! The thread on which the exits of one channel instance run, and the watch over it. What is called when, the file of each
-//! kind says.
+//! The thread that runs the exits of one channel instance, and detection of hung calls. The module for each
+//! kind of exit defines when that kind is called.
 
 use std::sync::{Arc, Mutex, Weak};
 use std::thread;
@@ -14,9 +14,10 @@ use super::{ChannelContext, EndedByExit, ExitPoint, NamedExit};
 use crate::chain::locked;
 use crate::{ExitError, Registry};
 
-/// Threads that may hang in one exit. A channel that retries would else add one with each try, and each may use a core.
+/// The maximum number of threads that may hang in the same exit. Without a limit, a retrying channel would
+/// add one per attempt, and each can occupy a core.
 const HUNG_MAX: usize = 2;
-/// How often whoever waits for an exit looks whether it hangs.
+/// The interval at which a waiting caller checks whether the exit has hung.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 type Job = Box<dyn for<'a> FnOnce(&'a mut Seats) -> Call<'a, ()> + Send>;
@@ -27,7 +28,7 @@ pub struct ExitHost {
     registry: Arc<Registry>,
     gateway_names: Arc<[QMgrName]>,
     limit: Duration,
-    /// Of all threads that have not ended.
+    /// The watchdogs of all exit threads that are still running.
     watches: Mutex<Vec<Weak<Watch>>>,
 }
 
@@ -37,7 +38,8 @@ impl ExitHost {
         Self { registry, gateway_names, limit, watches: Mutex::default() }
     }
 
-    /// Creates and starts the exits of one channel instance, in the given order. Has no cost if there are none.
+    /// Creates and starts the exits of one channel instance, in the given order. Has no cost if there are
+    /// none.
     pub async fn start(
         &self,
         channel: ChannelContext,
@@ -62,7 +64,8 @@ impl ExitHost {
         Ok(exits)
     }
 
-    /// The watch for one more thread, unless too many hang in one of its exits.
+    /// Creates the watchdog for a new thread. Fails if too many threads already hang in one of the `named`
+    /// exits.
     fn watch(&self, named: &[Arc<NamedExit>]) -> Result<Arc<Watch>, EndedByExit> {
         let mut watches = locked(&self.watches);
         watches.retain(|watch| watch.strong_count() > 0);
@@ -79,8 +82,8 @@ impl ExitHost {
     }
 }
 
-/// The exits of one channel instance; the default has none. The caller must end the channel after an error. Dropping this
-/// value shuts the exits down in the background.
+/// The exits of one channel instance; the default has none. The caller must end the channel after an error.
+/// Dropping this value shuts the exits down in the background.
 #[derive(Debug, Default)]
 pub struct ChannelExits {
     running: Option<Running>,
@@ -90,10 +93,10 @@ pub struct ChannelExits {
 
 #[derive(Debug)]
 struct Running {
-    /// A channel waits for each job before it gives the next.
+    /// The job queue. It can be unbounded because a channel waits for each job before it submits the next.
     jobs: mpsc::UnboundedSender<Job>,
     watch: Arc<Watch>,
-    /// One timer for all jobs: setting a new one would wake another worker of the runtime each time.
+    /// One timer shared by all jobs, because setting a new timer would wake another runtime worker each time.
     looks: tokio::sync::Mutex<Interval>,
 }
 
@@ -124,7 +127,7 @@ impl ChannelExits {
 
     /// Shuts down the exits and waits for them, unless one hangs.
     pub async fn term(self) {
-        // One that hangs has been told of by the call that it hangs in.
+        // Ignore the error, because a hung exit was already reported by the call in which it hung.
         let _ = self
             .run(|seats| {
                 Box::pin(async {
@@ -135,7 +138,8 @@ impl ChannelExits {
             .await;
     }
 
-    /// Has the thread do something. Without exits the answer is the default.
+    /// Runs `work` on the exit thread and waits for the result. Returns the default value if there are no
+    /// exits.
     pub(super) async fn run<T: Default + Send + 'static>(
         &self,
         work: impl for<'a> FnOnce(&'a mut Seats) -> Call<'a, Result<T, EndedByExit>> + Send + 'static,
@@ -144,7 +148,7 @@ impl ChannelExits {
             return Ok(T::default());
         };
         let (reply, mut answer) = oneshot::channel();
-        // A thread that is gone drops the job, and with it the way back.
+        // If the thread has terminated, the job and its reply sender are dropped, which is detected below.
         let _ = jobs.send(Box::new(|seats| Box::pin(async { drop(reply.send(work(seats).await)) })));
         let mut looks = looks.lock().await;
         loop {

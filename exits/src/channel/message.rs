@@ -22,7 +22,8 @@ pub struct Suppressed {
 }
 
 impl ChannelExits {
-    /// Runs the message exits and returns one outcome per message, in order. Messages that pass have a transmission header.
+    /// Runs the message exits and returns one outcome per message, in order. Messages that pass have a
+    /// transmission header.
     pub async fn messages(
         &self,
         messages: Vec<ExitMessage>,
@@ -57,7 +58,8 @@ impl Seats {
                 exit.receive(context, &mut message)
             });
             let response = match called.await {
-                // The exit works, and cannot deal with this message: it would hold up the channel for ever.
+                // The exit works but cannot process this message. Refuse the message, or it would block the
+                // channel forever.
                 Err(EndedByExit::Failed {
                     error: error @ (ExitError::Failed { .. } | ExitError::Message(_)),
                     ..
@@ -82,7 +84,7 @@ impl Seats {
     }
 }
 
-/// An exit with its memory.
+/// A message exit with its contexts.
 pub(super) struct MessageExit {
     exit: Arc<dyn ReceiveExit>,
     init: InitContext,
@@ -102,7 +104,7 @@ impl MessageExit {
             exit_number,
             ..InitContext::new(&named.data, gateway_names)
         };
-        // The first message brings its own origin.
+        // The origin is a placeholder until the first message sets it.
         let context = ExitContext::new(init.clone(), Origin::new("", Direction::FromMq));
         Ok(Box::new(Self { exit, init, context }))
     }

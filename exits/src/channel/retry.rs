@@ -1,4 +1,5 @@
-//! MREXIT, and what holds without one: whether a receiver tries a message again.
+//! MREXIT: decides whether a receiver channel retries a failed put. Also implements the default policy for
+//! channels without the exit.
 
 use std::time::Duration;
 
@@ -9,10 +10,11 @@ use mq_wire::{Mqxqh, Reason};
 use super::{ChannelContext, ChannelExit, ChannelExits, EndedByExit, ExitPoint};
 use crate::ExitError;
 
-/// The highest MRTMR.
+/// The maximum value of MRTMR.
 const INTERVAL_MAX: Duration = Duration::from_millis(999_999_999);
 
-/// Decides whether to retry a message that its queue has refused. It is called for every reason code, regardless of MRRTY.
+/// Decides whether to retry a message that its queue has refused. It is called for every reason code,
+/// regardless of MRRTY.
 #[async_trait]
 pub trait RetryExit: ChannelExit {
     /// Called after a put has failed (MQXR_RETRY). The whole channel waits while the message is retried.
@@ -37,7 +39,7 @@ pub struct FailedPut {
 }
 
 impl FailedPut {
-    /// What MRRTY and MRTMR say: only what may pass by itself is waited for.
+    /// Returns the retry delay according to MRRTY and MRTMR. Only temporary failures are retried.
     fn wait_by_attributes(&self) -> Option<Duration> {
         let passes =
             matches!(self.reason, Reason::PUT_INHIBITED | Reason::Q_FULL | Reason::STORAGE_MEDIUM_FULL);
@@ -51,7 +53,8 @@ impl FailedPut {
 pub enum RetryResponse {
     /// MQXCC_OK: retry after this delay.
     After(Duration),
-    /// MQXCC_SUPPRESS_FUNCTION: the message is undelivered; its report options and the dead-letter queue decide.
+    /// MQXCC_SUPPRESS_FUNCTION: the message is undelivered; its report options and the dead-letter queue
+    /// decide.
     GiveUp,
     /// MQXCC_SUPPRESS_EXIT: use MRRTY and MRTMR from now on. Earlier attempts count towards the limit.
     SuppressExit,

@@ -1,4 +1,5 @@
-//! The exits of one channel instance as their thread has them: made, started, called under guard, ended.
+//! The exits of one channel instance, as owned by their thread: creation, startup, guarded calls and
+//! shutdown.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -15,12 +16,13 @@ use super::{
 use crate::chain::{caught, guarded, locked};
 use crate::{ExitError, Registry};
 
-/// A call that awaits is cancelled at its limit; one that does not is given up this much later.
+/// The time after the limit at which a blocking call is considered hung. A call that awaits is cancelled at
+/// the limit.
 const GRACE: Duration = Duration::from_millis(200);
 
 pub(super) type Call<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Which exit a thread is in, for those who wait for it.
+/// Tracks which exit a thread is calling, so that waiting callers can detect a hang.
 #[derive(Debug)]
 pub(super) struct Watch {
     limit: Duration,
@@ -32,7 +34,7 @@ impl Watch {
         Self { limit, calling: Mutex::default() }
     }
 
-    /// The exit that has not come back in time.
+    /// Returns the exit and a timeout error if the current call is overdue.
     pub(super) fn hung(&self) -> Option<(Arc<NamedExit>, ExitError)> {
         let (exit, call, since) = locked(&self.calling).clone()?;
         (since.elapsed() > self.limit + GRACE).then_some((exit, ExitError::Late { call, limit: self.limit }))
@@ -51,10 +53,10 @@ impl Watch {
     }
 }
 
-/// An exit in its place.
+/// An exit object for one entry in the channel's definition.
 pub(super) struct Seat<E: ?Sized> {
     pub(super) named: Arc<NamedExit>,
-    /// MQXCC_SUPPRESS_EXIT: it is only called once more, to end.
+    /// Whether the exit returned MQXCC_SUPPRESS_EXIT, after which only `term` is called.
     pub(super) suppressed: bool,
     exit: Box<E>,
     watch: Arc<Watch>,
@@ -79,7 +81,8 @@ impl<E: ?Sized> Seat<E> {
     }
 }
 
-/// All of them. Of security, retry and auto-definition exits there is one at most.
+/// All exits of a channel instance. There is at most one security exit, one retry exit and one
+/// auto-definition exit.
 pub(super) struct Seats {
     pub(super) channel: ChannelContext,
     pub(super) security: Vec<Seat<dyn SecurityExit>>,
@@ -98,7 +101,7 @@ impl Seats {
         Self { channel, security, exchange, message, segment, retry, auto_definition, watch }
     }
 
-    /// Makes and starts each. Says how much space the send exits want.
+    /// Creates and initializes every exit. Returns the bytes per segment that the send exits reserve.
     pub(super) async fn start(
         &mut self,
         named: Vec<Arc<NamedExit>>,
@@ -139,7 +142,7 @@ impl Seats {
         Ok(space)
     }
 
-    /// Ends all that were started.
+    /// Shuts down every exit that was created.
     pub(super) async fn term(&mut self) {
         term(&mut self.security).await;
         term(&mut self.message).await;
@@ -149,7 +152,8 @@ impl Seats {
     }
 }
 
-/// Makes an exit and starts it. It is among the seats also if its start fails, so that it is ended.
+/// Creates and initializes an exit. The exit is added to `seats` even if `init` fails, so that `term` is
+/// still called.
 async fn seat<E: ChannelExit + ?Sized>(
     seats: &mut Vec<Seat<E>>,
     (named, watch, channel): (&Arc<NamedExit>, &Arc<Watch>, &ChannelContext),
@@ -165,7 +169,7 @@ async fn seat<E: ChannelExit + ?Sized>(
 
 async fn term<E: ChannelExit + ?Sized>(seats: &mut Vec<Seat<E>>) {
     for Seat { named, mut exit, watch, .. } in std::mem::take(seats) {
-        // Its destructor is under the same guard.
+        // Move the exit into the future, so that the guard also covers its destructor.
         let term = async move {
             exit.term().await;
             Ok(())

@@ -1,4 +1,5 @@
-//! SCYEXIT: the exits of both ends talk before the channel opens. How their messages travel is the protocol's.
+//! SCYEXIT: the security exits at both ends exchange messages before the channel opens. The channel protocol
+//! transports these messages.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -10,14 +11,16 @@ use crate::ExitError;
 
 /// The maximum size of a security message, which fits into a segment of the usual size.
 pub const SECURITY_BYTES_MAX: usize = 32_000;
-/// Calls after which two exits will not agree any more.
+/// The maximum number of calls in one exchange, after which the exits are assumed never to agree.
 const CALLS_MAX: u32 = 64;
 
-/// Decides whether a partner may use the channel, optionally by exchanging messages with the partner's security exit.
+/// Decides whether a partner may use the channel, optionally by exchanging messages with the partner's
+/// security exit.
 ///
-/// `begin` is called once, then `message` at least once. The message is empty if the partner sends nothing or has no exit. The
-/// channel therefore opens only after `message` has returned [`SecurityResponse::Ok`], whatever the partner does. If both ends
-/// send from `begin`, the called end's message is delivered and the caller's is dropped.
+/// `begin` is called once, then `message` at least once. The message is empty if the partner sends nothing or
+/// has no exit. The channel therefore opens only after `message` has returned [`SecurityResponse::Ok`],
+/// whatever the partner does. If both ends send from `begin`, the called end's message is delivered and the
+/// caller's is dropped.
 #[async_trait]
 pub trait SecurityExit: ChannelExit {
     /// Called once the partner is known (MQXR_INIT_SEC).
@@ -39,7 +42,8 @@ pub trait SecurityExit: ChannelExit {
 pub enum SecurityResponse {
     /// MQXCC_OK: accept the partner and send nothing more.
     Ok,
-    /// Like `Ok`. At the called end, the channel also runs as this user, overriding MCAUSER and CHLAUTH mappings.
+    /// Like `Ok`. At the called end, the channel also runs as this user, overriding MCAUSER and CHLAUTH
+    /// mappings.
     OkAs(UserId),
     /// MQXCC_SEND_SEC_MSG: send this message, of at most [`SECURITY_BYTES_MAX`] bytes, to the partner's exit.
     Send(Bytes),
@@ -49,12 +53,12 @@ pub enum SecurityResponse {
     CloseChannel(String),
 }
 
-/// How far the exchange is.
+/// The state of the security exchange.
 #[derive(Debug, Default)]
 pub(super) struct Exchange {
     calls: u32,
     needs_answer: bool,
-    /// The last call was `message`, and said that all is well.
+    /// Whether the last call was to `message`, and accepted the partner.
     content: bool,
     user: Option<UserId>,
 }
@@ -94,7 +98,8 @@ impl Seats {
         self.secure(Some(message)).await
     }
 
-    /// One call: `message`, or `begin` if there is none. Gives what is to be sent.
+    /// Calls the exit's `message`, or `begin` if there is no message. Returns the data to send to the
+    /// partner, if any.
     async fn secure(&mut self, message: Option<&[u8]>) -> Result<Option<Bytes>, EndedByExit> {
         let (Some(seat), channel, exchange) = (self.security.first_mut(), &self.channel, &mut self.exchange)
         else {

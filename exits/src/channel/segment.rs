@@ -1,5 +1,5 @@
-//! SENDEXIT and RCVEXIT: exits that see transmission segments. Cutting them out of the stream is the
-//! gateway's.
+//! SENDEXIT and RCVEXIT: exits that process transmission segments. The gateway splits the stream into
+//! segments.
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
@@ -8,22 +8,25 @@ use super::seats::Seats;
 use super::{ChannelContext, ChannelExit, ChannelExits, EndedByExit, ExitPoint};
 use crate::ExitError;
 
-/// The total bytes per segment that a channel's send exits may reserve: half of the smallest negotiable segment size.
+/// The total bytes per segment that a channel's send exits may reserve: half of the smallest negotiable
+/// segment size.
 pub const EXIT_SPACE_MAX: u32 = 1_024;
-/// Eye-catcher and length: the partner needs them to find the end of a segment.
+/// The size of the eye-catcher and length, which the partner needs to find the end of a segment.
 const RESERVED: usize = 8;
 
-/// Processes each transmission segment of an open channel. `send` is called for SENDEXIT, and `receive` for RCVEXIT.
+/// Processes each transmission segment of an open channel. `send` is called for SENDEXIT, and `receive` for
+/// RCVEXIT.
 ///
-/// The first 8 bytes must not be changed; the length in them is updated afterwards. Exits run in list order at both ends, so
-/// RCVEXIT must list them in the reverse order of the partner's SENDEXIT. Every channel carries segments in both directions.
+/// The first 8 bytes must not be changed; the length in them is updated afterwards. Exits run in list order
+/// at both ends, so RCVEXIT must list them in the reverse order of the partner's SENDEXIT. Every channel
+/// carries segments in both directions.
 ///
-/// Negotiation and security messages do not pass through these exits. For MQ clients, `receive` sees only MQI calls, because
-/// IBM's clients pass only those to their send exits.
+/// Negotiation and security messages do not pass through these exits. For MQ clients, `receive` sees only MQI
+/// calls, because IBM's clients pass only those to their send exits.
 #[async_trait]
 pub trait SegmentExit: ChannelExit {
-    /// Returns the bytes by which `send` may grow a segment (MQCXP.ExitSpace); see [`EXIT_SPACE_MAX`]. Called once, after
-    /// `init`.
+    /// Returns the bytes by which `send` may grow a segment (MQCXP.ExitSpace); see [`EXIT_SPACE_MAX`]. Called
+    /// once, after `init`.
     fn space(&self) -> u32 {
         0
     }
@@ -60,8 +63,8 @@ pub enum SegmentResponse {
 }
 
 impl ChannelExits {
-    /// Runs the exits at [`ExitPoint::Send`] or [`ExitPoint::Receive`] on whole segments and returns them concatenated. No
-    /// segment may grow beyond `segment_bytes_max`.
+    /// Runs the exits at [`ExitPoint::Send`] or [`ExitPoint::Receive`] on whole segments and returns them
+    /// concatenated. No segment may grow beyond `segment_bytes_max`.
     pub async fn segments(
         &self,
         point: ExitPoint,
@@ -76,7 +79,8 @@ impl ChannelExits {
                 let mut all = BytesMut::new();
                 for mut segment in segments {
                     seats.pass(point, &mut segment, segment_bytes_max).await?;
-                    // Without a copy as long as they lie where they were cut.
+                    // This does not copy as long as the segments are still contiguous in their original
+                    // buffer.
                     all.unsplit(segment);
                 }
                 Ok(all.freeze())

@@ -1,4 +1,4 @@
-//! The responses of channel exits, the order of their calls, and exits that misbehave at each point.
+//! Tests of channel exits: their responses, the order of calls, and misbehaving exits at each exit point.
 
 use std::net::Ipv4Addr;
 use std::sync::{Mutex, RwLock};
@@ -19,11 +19,11 @@ const SEGMENT_BYTES: u32 = 32_748;
 #[derive(Default)]
 struct Stage {
     calls: Mutex<Vec<String>>,
-    /// Who holds it keeps exits blocked.
+    /// Holding the write lock keeps the "block" exits blocked.
     gate: RwLock<()>,
 }
 
-/// An exit of every kind, which does what its data says.
+/// An exit that implements every exit trait, and performs the action named in its data string.
 struct Actor {
     does: String,
     stage: Arc<Stage>,
@@ -150,7 +150,7 @@ impl AutoDefinitionExit for Actor {
     }
 }
 
-/// The actor is registered under the word of each point.
+/// Creates a host in which [`Actor`] is registered under the MQSC keyword of each exit point.
 fn host(limit: Duration) -> (ExitHost, Arc<Stage>) {
     let stage = Arc::<Stage>::default();
     let shared = Arc::clone(&stage);

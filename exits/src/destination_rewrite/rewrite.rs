@@ -1,5 +1,5 @@
-//! The rewrite rule, applied to the bytes of an MQXQH. Both names are computed before either is written, so the header changes
-//! only if the outcome is `Rewritten`. Bytes outside the two names never change.
+//! The rewrite rule, applied to the bytes of an MQXQH. Both names are computed before either is written, so
+//! the header changes only if the outcome is `Rewritten`. Bytes outside the two names never change.
 
 use std::fmt;
 use std::ops::Range;
@@ -8,12 +8,12 @@ use mq_wire::{QMgrName, is_name_byte};
 
 use super::{EXACT_MARK, OnlyIfQMgr, Order, RewriteOptions};
 
-/// Offsets in MQXQH.
+/// The byte ranges of the MQXQH fields.
 const VERSION: Range<usize> = 4..8;
 const REMOTE_Q_NAME: Range<usize> = 8..56;
 const REMOTE_Q_MGR_NAME: Range<usize> = 56..104;
 const NAMES_END: usize = 104;
-/// A whole header; fewer bytes that hold the names are enough for the rule.
+/// The length of a complete MQXQH. A shorter header can still be rewritten if it contains both names.
 const WHOLE: usize = 428;
 const NAME_LENGTH: usize = 48;
 
@@ -22,7 +22,7 @@ const NAME_LENGTH: usize = 48;
 pub enum Outcome {
     /// Both names were written.
     Rewritten {
-        /// The header ends before its descriptor does.
+        /// Whether the header ends before the end of its embedded descriptor.
         truncated: bool,
     },
     /// The queue name has no separator, so it is an ordinary name.
@@ -106,16 +106,16 @@ pub fn split(
     options: &RewriteOptions,
     gateway_names: &[QMgrName],
 ) -> Result<Destination, Outcome> {
-    // The steps of the rewrite are numbered. 1:
+    // The header must contain both names.
     if header.len() < NAMES_END {
         return Err(Outcome::TooShort);
     }
-    // 2:
+    // Only an MQXQH of version 1 is rewritten, in either byte order.
     let charset = Charset::of(header).ok_or(Outcome::NotXqh)?;
     if !matches!(header[VERSION], [0, 0, 0, 1] | [1, 0, 0, 0]) {
         return Err(Outcome::NotXqh);
     }
-    // 3:
+    // The message must be addressed to one of the configured queue manager names.
     let q_mgr = charset.trimmed(&header[REMOTE_Q_MGR_NAME]);
     let is_q_mgr =
         |name: &QMgrName| name.trimmed().iter().map(|b| charset.encode(*b)).eq(q_mgr.iter().copied());
@@ -127,11 +127,11 @@ pub fn split(
     if !addressed {
         return Err(Outcome::NotAddressed);
     }
-    // 4 and 5: only this field is searched.
+    // Search for the separator in RemoteQName only.
     let name = charset.trimmed(&header[REMOTE_Q_NAME]);
     let separator = charset.encode(options.separator);
     let at = name.iter().position(|b| *b == separator).ok_or(Outcome::NoSeparator)?;
-    // 6 and 7: the first separator wins, further ones stay in the second part.
+    // Split at the first separator. Any others stay in the second part.
     let (first, second) = (charset.trimmed(&name[..at]), &name[at + 1..]);
     let (queue, device) = match options.order {
         Order::QueueThenQMgr => (first, second),
@@ -143,14 +143,15 @@ pub fn split(
     if device.is_empty() {
         return Err(Outcome::EmptyQMgr);
     }
-    // 8:
+    // Build the device name from the prefix, the device part and the suffix.
     let encoded = |text: &str| text.bytes().map(|b| charset.encode(b)).collect::<Vec<u8>>();
     let mut prefix = encoded(&options.prefix);
     if options.prefix_if_missing && device.starts_with(&prefix) {
         prefix.clear();
     }
     let mut suffix = encoded(&options.suffix);
-    // A class is no device: it gets neither prefix nor suffix, and `@`, which names do not have, becomes `/`.
+    // Exact names and classes get no prefix or suffix. The class marker `@` is not valid in names, so it
+    // becomes `/`.
     let exact = device.strip_prefix(&encoded(EXACT_MARK)[..]).filter(|name| !name.is_empty());
     let device = match device.split_first() {
         _ if exact.is_some() => {
@@ -165,7 +166,6 @@ pub fn split(
     };
     let pad = if options.blank_fill { charset.blank() } else { 0 };
     let q_mgr = padded([&prefix, device, &suffix], pad).ok_or(Outcome::NameTooLong)?;
-    // 9:
     if options.strict {
         let is_name = |part: &[u8]| part.iter().all(|b| charset.decode(*b).is_some_and(is_name_byte));
         if !is_name(queue) {
@@ -175,12 +175,12 @@ pub fn split(
             return Err(Outcome::BadName(Part::QMgr));
         }
     }
-    // 10 is the caller's.
+    // The caller writes both names into the header.
     let queue = padded([queue, &[], &[]], pad).ok_or(Outcome::NameTooLong)?;
     Ok(Destination { queue, q_mgr, truncated: header.len() < WHOLE })
 }
 
-/// The pieces in a field that has room for them.
+/// Concatenates `pieces` into a padded name field. Returns `None` if they do not fit.
 fn padded(pieces: [&[u8]; 3], pad: u8) -> Option<[u8; NAME_LENGTH]> {
     let mut field = [pad; NAME_LENGTH];
     let mut end = 0;
@@ -191,15 +191,16 @@ fn padded(pieces: [&[u8]; 3], pad: u8) -> Option<[u8; NAME_LENGTH]> {
     Some(field)
 }
 
-/// What the characters of names are in a header. In all pages of the ASCII family they are the same, and likewise in
-/// those of EBCDIC, so the identifier says enough and the descriptor's CCSID is not needed.
+/// The character set of the names in a header. Name characters have the same codes in all ASCII-based code
+/// pages, and likewise in all EBCDIC ones. The structure id is therefore sufficient, and the descriptor's
+/// CCSID is not needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Charset {
     Ascii,
     Ebcdic,
 }
 
-/// First EBCDIC code, first ASCII code and number of each run of name characters.
+/// The contiguous runs of name characters, as (first EBCDIC code, first ASCII code, length).
 const EBCDIC_RUNS: [(u8, u8, u8); 12] = [
     (0x4B, b'.', 1),
     (0x61, b'/', 1),
@@ -216,7 +217,7 @@ const EBCDIC_RUNS: [(u8, u8, u8); 12] = [
 ];
 
 impl Charset {
-    /// By the identifier: characters, so byte order does not touch them.
+    /// Detects the character set from the structure id, which is text and so independent of byte order.
     fn of(header: &[u8]) -> Option<Self> {
         match header.get(..4)? {
             b"XQH " => Some(Self::Ascii),
@@ -229,17 +230,18 @@ impl Charset {
         self.encode(b' ')
     }
 
-    /// A name character in this set.
+    /// Encodes an ASCII name character in this character set.
     fn encode(self, ascii: u8) -> u8 {
         if self == Self::Ascii {
             return ascii;
         }
         let run = EBCDIC_RUNS.iter().find(|(_, first, count)| (*first..first + count).contains(&ascii));
-        // Only name characters get here: options and names are checked where they are made. 0x6F is EBCDIC's `?`.
+        // Only name characters reach this point, because options and names are validated on creation. The
+        // fallback 0x6F is `?` in EBCDIC.
         run.map_or(0x6F, |(ebcdic, first, _)| ebcdic + (ascii - first))
     }
 
-    /// A byte of this set in ASCII, if it is a name character or a blank, or if the set is ASCII.
+    /// Converts a byte to ASCII. For EBCDIC, returns `None` unless it is a name character or a blank.
     fn decode(self, byte: u8) -> Option<u8> {
         if self == Self::Ascii {
             return Some(byte);
@@ -248,7 +250,7 @@ impl Charset {
         run.map(|(first, ascii, _)| ascii + (byte - first))
     }
 
-    /// The field up to its first zero byte and without trailing blanks.
+    /// Returns the field up to its first zero byte, without trailing blanks.
     fn trimmed(self, field: &[u8]) -> &[u8] {
         let end = field.iter().position(|b| *b == 0).unwrap_or(field.len());
         let end = field[..end].iter().rposition(|b| *b != self.blank()).map_or(0, |last| last + 1);

@@ -1,4 +1,4 @@
-//! A table of names and their rewrites, properties of the rule, and the exit around the rule.
+//! Tests of the rewrite rule, by table and by property, and of the exit that applies it.
 
 use bytes::BytesMut;
 use mq_wire::{Ccsid, Chars, Coding, Encoding, Field, Mqmd, Mqxqh, Writer};
@@ -28,13 +28,13 @@ fn header(q: &str, q_mgr: &str) -> Vec<u8> {
     header_in(Coding::NATIVE, q.as_bytes(), q_mgr)
 }
 
-/// Names of a header, trimmed.
+/// Returns a header's queue and queue manager names, trimmed.
 fn names(bytes: &[u8], coding: Coding) -> (String, String) {
     let read = |at: usize| Chars::<48>::read(&bytes[at..at + 48], coding).text();
     (read(8), read(56))
 }
 
-/// Rewrites, and holds the properties that hold for every row.
+/// Rewrites a copy of the header, and asserts the invariants that hold for every input.
 fn rewritten(before: &[u8], options: &RewriteOptions) -> (Outcome, Vec<u8>) {
     let mut after = before.to_vec();
     let outcome = rewrite(&mut after, options, &[]);
@@ -131,7 +131,7 @@ const EBCDIC: Coding = Coding { order: mq_wire::ByteOrder::Big, ccsid: Ccsid(500
 
 #[test]
 fn ebcdic_header() {
-    // INBOX 6C DEV1
+    // `INBOX%DEV1` in EBCDIC, where `%` is 0x6C.
     let name = [0xC9, 0xD5, 0xC2, 0xD6, 0xE7, 0x6C, 0xC4, 0xC5, 0xE5, 0xF1];
     let before = header_in(EBCDIC, &name, "GW1");
     assert_eq!(before[..4], [0xE7, 0xD8, 0xC8, 0x40]);
@@ -219,12 +219,12 @@ proptest! {
         before.truncate(104);
         before.extend(&tail);
         let (outcome, after) = rewritten(&before, &options);
-        // (a); (b) is in `rewritten`.
+        // Bytes outside the two names never change.
         prop_assert_eq!(&before[..8], &after[..8]);
         prop_assert_eq!(&before[104..], &after[104..]);
         if let Outcome::Rewritten { truncated } = outcome {
             prop_assert_eq!(truncated, before.len() < 428);
-            // (c)
+            // Both names are non-empty and padded with blanks, and together they give the input name.
             let blank = if ebcdic { 0x40 } else { b' ' };
             let trim = |field: &[u8]| {
                 let end = field.iter().position(|b| *b == 0).unwrap_or(field.len());
@@ -242,7 +242,7 @@ proptest! {
             let device = device.strip_prefix(&mark).filter(|name| !name.is_empty()).unwrap_or(device);
             let joined = [trim(&input[..at]), vec![separator], device.to_vec()].concat();
             prop_assert_eq!([q, vec![separator], q_mgr].concat(), joined);
-            // (d)
+            // The rewrite is idempotent, because the new queue name has no separator.
             prop_assert_eq!(rewritten(&after, &options).0, Outcome::NoSeparator);
         }
     }
@@ -339,7 +339,7 @@ async fn exit_rewrites_passes_and_refuses() {
     exit.term().await;
 }
 
-/// The row "segment of another type": on whole messages that is another format.
+/// A message in another format is not rewritten, even if its data looks like an MQXQH.
 #[tokio::test]
 async fn exit_leaves_other_data_alone() {
     let exit = DestinationRewrite::default();

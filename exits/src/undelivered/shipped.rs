@@ -8,16 +8,16 @@ use mq_wire::Reason;
 use super::{UndeliveredAction, UndeliveredMessage, UndeliveredRule};
 use crate::{DataOptions, ExitError};
 
-/// The longest wait.
+/// The maximum retry delay.
 const WAIT_MAX: Duration = Duration::from_secs(300);
 
-/// 1, 2, 4, 8 ... times `first`, up to `max`.
+/// Returns the exponential backoff for `attempt`: 1, 2, 4, 8 ... times `first`, up to `max`.
 fn doubled(first: Duration, attempt: u32, max: Duration) -> Duration {
     first.saturating_mul(1 << attempt.saturating_sub(1).min(20)).min(max)
 }
 
-/// The rule for fleets, where one message must not delay the others for long. It parks messages for unknown devices, retries
-/// temporary failures indefinitely, and applies the report options otherwise.
+/// The rule for fleets, where one message must not delay the others for long. It parks messages for unknown
+/// devices, retries temporary failures indefinitely, and applies the report options otherwise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Fleet;
 
@@ -40,10 +40,11 @@ impl UndeliveredRule for Fleet {
     }
 }
 
-/// The behaviour of MQ Everyplace: retries with growing delays, then stops the listener and leaves the message on the
-/// transmission queue.
+/// The behaviour of MQ Everyplace: retries with growing delays, then stops the listener and leaves the
+/// message on the transmission queue.
 ///
-/// The data string is `first=1 max=300 tries=10`: the first and the longest delay in seconds, and the number of attempts.
+/// The data string is `first=1 max=300 tries=10`: the first and the longest delay in seconds, and the number
+/// of attempts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Compat {
     first: Duration,
@@ -78,7 +79,8 @@ impl UndeliveredRule for Compat {
     }
 }
 
-/// Applies the report options to every message that cannot be delivered immediately: it is dead-lettered or discarded.
+/// Applies the report options to every message that cannot be delivered immediately: it is dead-lettered or
+/// discarded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Dlq;
 

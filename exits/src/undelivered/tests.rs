@@ -1,4 +1,4 @@
-//! The shipped rules' numbers, and the guard around a rule that fails.
+//! Tests of the shipped rules' actions and delays, and of the guard around custom rules.
 
 use std::time::Duration;
 
@@ -70,7 +70,7 @@ fn mistakes_in_kind_and_data_are_named() {
     assert!(wrong("fleet", "often=1").contains("is unknown"));
 }
 
-/// What a rule of somebody else's may do wrong.
+/// A custom rule that misbehaves in the given way.
 #[derive(Debug, Clone, Copy)]
 enum Wrong {
     Fails,
@@ -121,11 +121,11 @@ fn a_rule_that_never_comes_back_is_not_asked_any_more() {
         }
     });
     assert_eq!(rule.abandoned(), ABANDONED_MAX);
-    // The end of a program does not wait for them.
+    // Runtime shutdown does not wait for the hung calls.
     drop(runtime);
 }
 
-/// Answers when so many have asked.
+/// A rule that responds once the barrier's number of callers have arrived.
 struct Together(Arc<tokio::sync::Barrier>);
 
 #[async_trait]
@@ -143,7 +143,7 @@ async fn a_call_that_nobody_waits_for_counts_as_given_up_until_it_comes_back() {
     let rules = Arc::clone(&barrier);
     registry.register_rule("mine", move |_| Ok(Arc::new(Together(Arc::clone(&rules)))));
     let rule = registry.rule("mine", "", Duration::from_secs(10)).unwrap();
-    // Its source is stopped when it has been asked.
+    // Drop the call after it has started, as happens when its source is stopped.
     let asked = rule.decide(undelivered(Reason::Q_FULL, false, 1));
     assert!(is_pending(asked).await);
     assert_eq!(rule.abandoned(), 1);
@@ -170,7 +170,7 @@ async fn many_sources_may_ask_at_once() {
     assert_eq!(rule.failures(), 0);
 }
 
-/// Polls once, and drops it.
+/// Polls the future once and drops it. Returns whether it was pending.
 async fn is_pending(future: impl Future) -> bool {
     let mut future = std::pin::pin!(future);
     std::future::poll_fn(|cx| std::task::Poll::Ready(future.as_mut().poll(cx).is_pending())).await

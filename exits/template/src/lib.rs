@@ -36,7 +36,7 @@ impl ReceiveExit for PutTimeLimit {
     ) -> Result<ExitResponse, ExitError> {
         // Each instance keeps its own state between calls, so no lock is needed.
         *cx.user_area().state(|| 0_u64) += 1;
-        // Puts from devices pass through here too; `cx.direction()` tells them apart.
+        // Puts from devices also reach this exit. Use `cx.direction()` to distinguish them.
         let header = message.xqh()?;
         if self.refuse && header.msg_desc.put_date.is_blank() {
             return Ok(ExitResponse::suppress("the message has no put date"));
@@ -45,7 +45,8 @@ impl ReceiveExit for PutTimeLimit {
     }
 }
 
-/// Retries temporary failures for a limited time, and otherwise applies the message's report options.
+/// Parks messages for unknown devices, retries temporary failures after a fixed delay, and otherwise applies
+/// the message's report options.
 #[derive(Debug)]
 pub struct SmallHours {
     wait: Duration,

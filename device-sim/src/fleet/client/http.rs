@@ -1,4 +1,5 @@
-//! An HTTP device that follows the manual's recipe for exactly-once delivery, on one connection for each direction.
+//! An HTTP device that follows the guide's procedure for exactly-once delivery, with one connection for each
+//! direction.
 
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ use tokio::task::JoinSet;
 
 use super::{Broken, Endpoint, add, addressing, received};
 
-/// Polls for messages. A uid is stored with its message, and forgotten only when its DELETE has been answered.
+/// Polls for messages. Each uid is stored with its message, and removed only after the response to its
+/// DELETE.
 pub(super) async fn receive(endpoint: &Endpoint) -> Broken {
     let (mut connection, mut session) = (Connection::open(endpoint).await?, None);
     loop {
@@ -26,7 +28,7 @@ pub(super) async fn receive(endpoint: &Endpoint) -> Broken {
             add(&endpoint.options.counts.confirmed, 1);
         }
         endpoint.caught_up().await;
-        // The first poll does not wait, so that the device soon knows that it is connected.
+        // The first poll does not wait, so that the device quickly detects that it is connected.
         let wait = if session.is_some() { endpoint.options.get_wait.as_secs().max(1) } else { 0 };
         let response =
             connection.request(Method::GET, &format!("messages/next?wait={wait}"), &[], Bytes::new()).await?;
@@ -43,7 +45,7 @@ pub(super) async fn receive(endpoint: &Endpoint) -> Broken {
     }
 }
 
-/// Puts the outbox in order, each under its sequence number.
+/// Sends the outbox in order, each put with its sequence number.
 pub(super) async fn send(endpoint: &Endpoint) -> Broken {
     let first = async || {
         endpoint
@@ -81,7 +83,7 @@ pub(super) async fn send(endpoint: &Endpoint) -> Broken {
 struct Connection<'a> {
     endpoint: &'a Endpoint,
     sender: SendRequest<Full<Bytes>>,
-    /// Dropping it closes the socket.
+    /// The connection's task. Dropping it closes the socket.
     _task: JoinSet<hyper::Result<()>>,
 }
 
@@ -91,7 +93,8 @@ impl<'a> Connection<'a> {
         Ok(Self { endpoint, sender, _task: JoinSet::from_iter([connection]) })
     }
 
-    /// Returns a success, or MQ's refusal of a put.
+    /// Sends a request. Returns the response if it is a success or MQ's refusal of a put, and an error
+    /// otherwise.
     async fn request(
         &mut self,
         method: Method,

@@ -1,8 +1,9 @@
-//! An MQTT 5 device, with rumqttc's packets and a session that survives crashes.
+//! An MQTT 5 device that uses rumqttc's packet codec, with a session that survives crashes.
 //!
-//! rumqttc's own event loop forgets the packet ids of received messages when it reconnects, so it cannot keep QoS 2. Here
-//! they are in the store: a noted uid is a packet id, and a put's packet id follows from its sequence number. Repeats are
-//! detected by packet id alone, so that the ledger judges the gateway's QoS 2.
+//! rumqttc's own event loop forgets the packet ids of received messages when it reconnects, so it cannot
+//! guarantee QoS 2. This client keeps them in the store: each uid in the `noted` set encodes a packet id, and
+//! a put's packet id is derived from its sequence number. Duplicates are detected by packet id alone, so that
+//! the ledger tests the gateway's QoS 2.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +25,7 @@ use tokio::time::{self, Instant};
 
 use super::{Broken, Endpoint, add, addressing, received};
 
-/// Puts in flight, those that await PUBCOMP included.
+/// The maximum number of puts in flight, including those that await PUBCOMP.
 const WINDOW: u64 = 16;
 /// The packet id of SUBSCRIBE. Puts use the others.
 const SUBSCRIBE_ID: u16 = u16::MAX;
@@ -38,7 +39,8 @@ struct Connection<'a> {
     /// The puts in flight, by packet id.
     in_flight: BTreeMap<u16, Sequence>,
     next_put: Sequence,
-    /// Acknowledgements since the last SUBSCRIBE, and those that it covers. Its SUBACK shows that they are durable.
+    /// The number of acknowledgements sent since the last SUBSCRIBE. `syncing` counts those sent before the
+    /// pending SUBSCRIBE, whose SUBACK proves that they are durable.
     unsynced: usize,
     syncing: Option<usize>,
     subacks: u32,
@@ -120,7 +122,7 @@ impl Connection<'_> {
                 .record(DeviceRecord::Resuming { incarnation: Incarnation(1), session: SessionId(0) })
                 .await?;
         }
-        // Any of the last puts may lack its PUBCOMP.
+        // Resend PUBREL for the most recent puts, because any of them may not have received its PUBCOMP.
         self.next_put =
             self.endpoint.read(|state| *state.outbox.keys().next().unwrap_or(&state.next_sequence)).await;
         let released = self.next_put.0.saturating_sub(WINDOW).max(1)..self.next_put.0;
@@ -154,7 +156,8 @@ impl Connection<'_> {
             Packet::SubAck(ack) if matches!(ack.return_codes[..], [SubscribeReasonCode::Success(_)]) => {
                 add(&endpoint.options.counts.confirmed, self.syncing.take().unwrap_or(0));
                 self.subacks += 1;
-                // What was waiting followed the first SUBACK.
+                // Queued messages follow the first SUBACK, so only a later one shows that they have all
+                // arrived.
                 endpoint.status.send_modify(|status| status.empty += u64::from(self.subacks > 1));
             }
             Packet::PingResp(_) => {}
@@ -216,7 +219,7 @@ impl Connection<'_> {
         Ok(())
     }
 
-    /// Subscribes, and does so again to learn that the gateway has the acknowledgements.
+    /// Subscribes, and later subscribes again to verify that the gateway has received the acknowledgements.
     async fn sync(&mut self) -> anyhow::Result<()> {
         if self.syncing.is_some() {
             return Ok(());
@@ -252,7 +255,7 @@ impl Connection<'_> {
         self.stream.flush().await
     }
 
-    /// Cancel safe.
+    /// Reads more bytes from the socket. Cancel safe.
     async fn read(&mut self) -> anyhow::Result<()> {
         self.input.reserve(2_048);
         anyhow::ensure!(
@@ -267,7 +270,7 @@ fn packet_id(sequence: Sequence) -> u16 {
     (sequence.0 % u64::from(SUBSCRIBE_ID - 1)) as u16 + 1
 }
 
-/// Stands in a noted uid for the packet id.
+/// Encodes a packet id as the store identity of a uid.
 fn identity(packet: u16) -> StoreIdentity {
     StoreIdentity(u128::from(packet).to_be_bytes())
 }

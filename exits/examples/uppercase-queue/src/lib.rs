@@ -1,8 +1,9 @@
 //! An example of a custom exit: messages for `orders` are delivered to `ORDERS`.
 //!
-//! MQ names are case sensitive, and applications that pass them in lower case are a common problem. The exit converts the
-//! queue name in the transmission header to upper case. With the data string `devices=yes` it also converts the queue manager
-//! name, which identifies the device. It can run before or after `destination-rewrite`:
+//! MQ names are case sensitive, and applications that pass them in lower case are a common problem. The exit
+//! converts the queue name in the transmission header to upper case. With the data string `devices=yes` it
+//! also converts the queue manager name, which identifies the device. It can run before or after
+//! `destination-rewrite`:
 //!
 //! ```toml
 //! [[exit]]
@@ -84,7 +85,7 @@ mod tests {
         (q.to_owned(), q_mgr.to_owned())
     }
 
-    /// The exit alone.
+    /// Runs the exit on one message, without a chain, and returns the resulting names.
     async fn received(data: &str, q: &str, q_mgr: &str) -> (String, String) {
         let exit = UppercaseQueue::from_data(data).unwrap();
         let mut message = message(q, q_mgr);
@@ -107,7 +108,7 @@ mod tests {
         assert_eq!(error, "option device of the exit's data: is unknown; valid options are devices");
     }
 
-    /// The exit as the gateway runs it, in front of a shipped one.
+    /// Runs the exit in a chain as the gateway does, before a shipped exit.
     #[tokio::test]
     async fn works_in_a_chain() {
         let mut registry = Registry::with_shipped();

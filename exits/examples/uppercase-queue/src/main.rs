@@ -1,4 +1,5 @@
-//! A gateway with one additional exit, configured with `kind = "uppercase-queue"`. Otherwise it is the standard gateway.
+//! A gateway with one additional exit, configured with `kind = "uppercase-queue"`. Otherwise it is the
+//! standard gateway.
 
 use std::process::ExitCode;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! A thermostat that reports its temperature every minute and receives its set point from the head office. It keeps working
-//! without a network, and may lose power at any time.
+//! A thermostat that reports its temperature every minute and receives its set point from the head office. It
+//! keeps working without a network, and may lose power at any time.
 //!
 //! ```sh
 //! cargo run -p mqe-device --example thermostat -- 127.0.0.1:7414 DEV00007 state /sys/class/thermal/thermal_zone0/temp
@@ -30,7 +30,8 @@ async fn main() -> ExitCode {
         eprintln!("usage: thermostat GATEWAY NAME DIRECTORY SENSOR");
         return ExitCode::from(2);
     };
-    // A network outage is not an error. Errors need an operator: the disk failed, or the gateway refused the device.
+    // A network outage is not an error. Errors need an operator: the disk failed, or the gateway refused the
+    // device.
     let Err(error) = run(gateway, name, Path::new(directory), Path::new(sensor)).await;
     eprintln!("thermostat: {error}");
     ExitCode::FAILURE
@@ -87,19 +88,21 @@ async fn report(device: &mut Device, sensor: &Path) -> Result<(), Box<dyn Error>
 async fn obey(device: &Device, command: &Received, directory: &Path) -> Result<(), Box<dyn Error>> {
     let answer = match String::from_utf8_lossy(&command.message.payload).trim().parse::<f32>() {
         Ok(degrees) if (5.0..=30.0).contains(&degrees) => {
-            // If power fails after this line, the command is delivered again. Setting the value twice is harmless.
+            // If power fails after this line, the command is delivered again. Setting the value twice is
+            // harmless.
             keep_set_point(directory, degrees)?;
             format!("set to {degrees}")
         }
         _ => "refused: the set point must be a number from 5 to 30".to_owned(),
     };
     println!("{answer}");
-    // One write marks the command as used and puts the reply: there is exactly one reply.
+    // One write marks the command as used and puts the reply, so there is exactly one reply.
     device.answer(&[command.uid], command.reply(answer).into_iter().collect()).await?;
     Ok(())
 }
 
-/// Saves the set point for the control loop. After a power failure the file has either the old or the new value.
+/// Saves the set point for the control loop. After a power failure the file has either the old or the new
+/// value.
 fn keep_set_point(directory: &Path, degrees: f32) -> io::Result<()> {
     let new = directory.join("set-point.new");
     let mut file = File::create(&new)?;

@@ -1,7 +1,8 @@
-//! The task of a device: the protocol machine, the store, the socket, and the application's calls.
+//! A device's background task, which connects the protocol state machine, the store, the socket and the
+//! application's calls.
 //!
-//! One turn: take what has happened, let the machine say what must be done, write all records of the turn with one
-//! write of the store, tell the machine and the callers, send.
+//! Each iteration handles an event, collects the state machine's actions, and stores all resulting records in
+//! one write. It then notifies the state machine and the callers, and sends the output.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -21,24 +22,24 @@ use super::status::count;
 use super::storage::{DeviceStore, Entry};
 use super::{DeviceError, DeviceOptions, Intake, NewPut, Received, Status};
 
-/// So many connections in a row may be taken over by another one of the same name before that is an error: a cut
-/// connection's HELLO can reach the gateway behind the one of the connection that replaced it.
+/// The number of consecutive fenced connections at which fencing becomes a fatal error. Fewer are tolerated,
+/// because the HELLO of a broken connection can reach the gateway after that of its replacement.
 const FENCED_MAX: u32 = 10;
 
-/// One of so many tries in vain goes to the configured address, and not to the one of a REDIRECT: that gateway knows the
-/// way if the other one has a new address.
+/// The interval, in unanswered attempts, at which the device dials the configured address instead of the one
+/// from a REDIRECT. If the new gateway's address has changed, the old gateway can redirect again.
 const FALL_BACK_EVERY: u32 = 4;
 
-/// A call of the application.
+/// A request from the application.
 #[derive(Debug)]
 pub(super) enum Command {
-    /// These are used and these are put, both or neither.
+    /// Atomically marks messages as used and puts others.
     Change { used: Vec<Uid>, puts: Vec<NewPut>, reply: oneshot::Sender<Vec<Sequence>> },
-    /// With [`Intake::Ask`]: about a message. The answer is whether it was still to be decided.
+    /// With [`Intake::Ask`]: decides on a message. The reply is whether the message was still undecided.
     Decide { uid: Uid, decision: Decision, reply: oneshot::Sender<bool> },
 }
 
-/// What the application says of a message.
+/// The application's decision on a message.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Decision {
     Accept,
@@ -47,13 +48,13 @@ pub(super) enum Decision {
     Defer(Duration),
 }
 
-/// What is told when the records of the turn are durable.
+/// The entries to write in one iteration, and the notifications to send once they are durable.
 #[derive(Debug, Default)]
 struct Turn {
     entries: Vec<Entry>,
     tokens: Vec<PersistToken>,
     stored: Vec<Uid>,
-    /// How many of them the gateway had sent before.
+    /// The number of messages in `stored` that the gateway had sent before.
     resent: usize,
     handed: Vec<Received>,
     decided: Vec<(Sequence, PutOutcome)>,
@@ -70,24 +71,26 @@ pub(super) struct Driver<S> {
     link: Link,
     output: Output,
     turn: Turn,
-    /// Messages that the application is to decide, on this connection.
+    /// The messages of this connection that await the application's decision.
     undecided: BTreeMap<Uid, (MessageHead, Bytes, Bytes)>,
-    /// They were not stored, and their connection is gone: the next machine never saw them, as after a crash.
+    /// Whether the state machine must be recreated from the store, because undecided messages were lost with
+    /// their connection. The new one has never seen them, as after a crash.
     forgets: bool,
-    /// Messages handed out in this life.
+    /// The number of stored messages delivered to the application since the device was opened.
     taken: u64,
-    /// Nothing more waits on this connection, and it does not wait for more.
+    /// Whether the gateway has no more messages and `get_wait` is zero, so that this connection requests no
+    /// more.
     emptied: bool,
     connections: u64,
-    /// Connections that failed since the last that was ready.
+    /// The number of failed connections since the device was last ready.
     failures: u32,
     fenced: u32,
-    /// This connection is to the configured address, although a REDIRECT has named another.
+    /// Whether this connection is to the configured address although a REDIRECT named another.
     fell_back: bool,
-    /// Tries since a gateway last answered.
+    /// The number of connection attempts since a gateway last responded.
     unanswered: u32,
     suspects: Suspects,
-    /// Where the last connection went.
+    /// The remote address of the last connection.
     peer: Option<SocketAddr>,
     /// The number of addresses in the list that was dialled last.
     listed: usize,
@@ -171,10 +174,10 @@ impl<S: DeviceStore> Driver<S> {
         }
     }
 
-    /// What was stored in an earlier life and not used.
+    /// Delivers the messages that were stored, but not used, before the device was opened.
     fn hand_out_kept(&mut self) {
         for kept in self.store.content().unused() {
-            // What is in the store could be read when it was put there.
+            // Decoding should not fail, because each message was decoded before it was stored.
             if let Ok(message) = DeviceMessage::from_envelope(&kept.envelope, kept.payload.clone()) {
                 let (uid, deliveries) = (kept.uid, kept.deliveries);
                 let _ = self.inbox.send(Received { uid, deliveries, again: true, message });
@@ -215,7 +218,7 @@ impl<S: DeviceStore> Driver<S> {
         }
     }
 
-    /// The connection is gone: another one after a pause.
+    /// Handles a lost connection, and schedules a reconnect after a delay.
     fn broken(&mut self, trouble: String, retry_after: Option<Duration>) {
         if matches!(self.link, Link::Up(_)) {
             count(&self.options.counts.breaks, 1);
@@ -237,7 +240,8 @@ impl<S: DeviceStore> Driver<S> {
         self.status.trouble = Some(trouble);
     }
 
-    /// Longer with each failure, and not the same for all devices of a gateway that starts again.
+    /// Returns the reconnect delay: exponential backoff with jitter, so that devices do not all reconnect at
+    /// once after a gateway restart.
     fn pause(&self) -> Duration {
         let doubled = self.options.pause_first.saturating_mul(1 << self.failures.min(16));
         let longest = doubled.min(self.options.pause_max);
@@ -247,7 +251,7 @@ impl<S: DeviceStore> Driver<S> {
         longest.mul_f64(0.5 + f64::from(hasher.finalize()) / f64::from(u32::MAX) / 2.0)
     }
 
-    /// All calls that wait: their records are written together.
+    /// Handles all queued commands, so that their records are written together.
     fn take_commands(&mut self, first: Command) {
         let mut next = Some(first);
         while let Some(command) = next {
@@ -272,7 +276,7 @@ impl<S: DeviceStore> Driver<S> {
 
     fn decide(&mut self, uid: Uid, decision: Decision, reply: oneshot::Sender<bool>) {
         let Some((head, envelope, payload)) = self.undecided.remove(&uid) else {
-            // Who asked may be gone.
+            // The caller may have stopped waiting.
             let _ = reply.send(false);
             return;
         };
@@ -285,7 +289,7 @@ impl<S: DeviceStore> Driver<S> {
         self.turn.decisions.push(reply);
     }
 
-    /// The message and the note that it is here, in one write.
+    /// Adds the message and the record of its receipt to the same write.
     fn note(&mut self, head: MessageHead, envelope: Bytes, payload: Bytes) {
         let MessageHead { uid, deliveries, resent, .. } = head;
         self.turn.resent += usize::from(resent);
@@ -296,7 +300,7 @@ impl<S: DeviceStore> Driver<S> {
         self.fenced = 0;
     }
 
-    /// Does what the machine says, until it has nothing more to say.
+    /// Performs the state machine's actions until there are none left.
     async fn act(&mut self) -> Result<(), DeviceError> {
         loop {
             if self.fell_back && self.machine.is_ready() {
@@ -323,12 +327,14 @@ impl<S: DeviceStore> Driver<S> {
             if std::mem::take(&mut self.forgets) {
                 self.machine = machine(&self.options, &self.store).with_id(self.id);
             }
-            // Whoever sees that no put is open finds all outcomes.
+            // Send the outcomes before updating the status, so that a caller that sees no open puts finds all
+            // of them.
             for outcome in turn.decided {
                 let _ = self.outcomes.send(outcome);
             }
             self.look();
-            // Whoever is told something below finds the status to be so. None of them has to be there any more.
+            // Send these after updating the status, so that their receivers see the new status. A receiver
+            // may have been dropped.
             for received in turn.handed {
                 let _ = self.inbox.send(received);
             }
@@ -391,7 +397,7 @@ impl<S: DeviceStore> Driver<S> {
             return self.machine.release(now(), uid);
         }
         match DeviceMessage::from_envelope(&envelope, payload.clone()) {
-            // No repeat will make it readable.
+            // Redelivery would not make the message decodable.
             Err(_) => self.machine.reject(now(), uid, Reason::FORMAT_ERROR),
             Ok(message) => {
                 self.turn.handed.push(Received { uid, deliveries, again: false, message });
@@ -404,7 +410,7 @@ impl<S: DeviceStore> Driver<S> {
         }
     }
 
-    /// Whether the gateway's last word is one that time may change.
+    /// Returns an error if the gateway's reason for closing the connection is permanent.
     fn judge(
         &mut self,
         code: ErrorCode,
@@ -414,7 +420,7 @@ impl<S: DeviceStore> Driver<S> {
         self.unanswered = 0;
         let is_final = match code {
             ErrorCode::LATER | ErrorCode::TIMED_OUT | ErrorCode::STOPPING => false,
-            // The old gateway may have forgotten the device, or not know its new token.
+            // The old gateway may have removed the device, or may not know its new token.
             _ if self.fell_back => false,
             ErrorCode::MOVED => self.machine.state().address.is_none(),
             ErrorCode::FENCED => {
@@ -473,7 +479,7 @@ fn machine(options: &DeviceOptions, store: &impl DeviceStore) -> Machine {
     let settings = DeviceSettings {
         token: options.token.clone(),
         product: options.product.clone(),
-        // It is asked for each window, when there is room.
+        // The driver requests each window explicitly, when it has capacity.
         receive: false,
         window_messages: options.window_messages,
         window_bytes: options.window_bytes,
@@ -491,7 +497,7 @@ async fn until(deadline: Option<Instant>) {
     }
 }
 
-/// The runtime's clock, which tests can stop.
+/// Returns the time from the runtime's clock, which tests can pause.
 fn now() -> std::time::Instant {
     Instant::now().into_std()
 }

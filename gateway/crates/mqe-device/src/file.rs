@@ -1,11 +1,15 @@
-//! A device's store in a directory: a file that only grows, `device.log`, and a lock.
+//! A device's store in a directory: an append-only file, `device.log`, and a lock file.
 //!
-//! The file begins with a head (`MQEDEV1\n`, the device's name padded to 48 bytes). Then come *groups*, one for each
-//! write: length u32 of the body, its CRC-32, the body. A group is there whole or not at all. The body is entries:
-//! kind u8, then 1: a [`DeviceRecord`]; 2: deliveries u8 and a `Forgotten` record that carries the uid; 3: a
-//! `Forgotten` record that carries the uids that were used. Big-endian.
+//! The file starts with a header: `MQEDEV1\n` and the device's name, padded to 48 bytes. One *group* per
+//! write follows, consisting of the body's length (u32), its CRC-32 and the body. A group is atomic. All
+//! integers are big-endian. The body is a sequence of entries, each of which starts with its kind (u8):
 //!
-//! A file that has grown to several times of what it says is written anew beside the old one and renamed.
+//! - 1: a [`DeviceRecord`];
+//! - 2: the delivery count (u8), and a `Forgotten` record that carries the uid;
+//! - 3: a `Forgotten` record that carries the uids that were used.
+//!
+//! Once the file has grown to several times its compacted size, a snapshot is written to a new file, which is
+//! renamed over the old one.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::Write;
@@ -22,9 +26,9 @@ const MAGIC: &[u8; 8] = b"MQEDEV1\n";
 const NAME_BYTES: usize = 48;
 const HEAD_BYTES: usize = MAGIC.len() + NAME_BYTES;
 const GROUP_HEAD_BYTES: usize = 8;
-/// A smaller file is never written anew.
+/// The minimum file size for compaction.
 const COMPACT_BYTES_MIN: usize = 1024 * 1024;
-/// A file is written anew when it has grown to so many times its length at the last time.
+/// The growth factor since the last compaction at which the file is compacted again.
 const COMPACT_TIMES: usize = 4;
 
 /// A [`DeviceStore`] that keeps a device's state in a directory.
@@ -38,12 +42,12 @@ pub struct FileStore {
     failed: bool,
 }
 
-/// What a write that goes on behind a dropped future still holds.
+/// The open files. A blocking write keeps a reference, because it continues even if its future is dropped.
 #[derive(Debug)]
 struct Open {
     directory: PathBuf,
     file: File,
-    /// Held as long as anybody may write.
+    /// The directory lock, held as long as any write may be in progress.
     _lock: Arc<File>,
 }
 
@@ -53,7 +57,7 @@ impl FileStore {
         fs::create_dir_all(directory).map_err(io_error("create", directory))?;
         let lock = Arc::new(lock(directory)?);
         let path = log_path(directory);
-        // Left over from a crash while the file was written anew: the old one holds all.
+        // Remove any temporary file left by a crash during compaction. The old file is still complete.
         let _ = fs::remove_file(new_path(directory));
         if !path.exists() {
             let open = replace(directory, lock, device, &Content::default())?;
@@ -72,7 +76,7 @@ impl FileStore {
         let (content, length) = read(&bytes, device, directory)?;
         let file = OpenOptions::new().append(true).open(&path).map_err(io_error("open", &path))?;
         if length < bytes.len() {
-            // A torn end: what it said was told to nobody.
+            // Truncate a torn final write, which was never acknowledged.
             file.set_len(length as u64).map_err(io_error("cut", &path))?;
             file.sync_all().map_err(io_error("sync", &path))?;
         }
@@ -123,7 +127,7 @@ impl DeviceStore for FileStore {
         }
         let mut group = BytesMut::new();
         encode_group(&entries, &mut group);
-        // Until it is known how it ended.
+        // Treat the store as failed until the write succeeds, in case it fails or is cancelled.
         self.failed = true;
         self.append(group).await?;
         entries.iter().for_each(|entry| self.content.apply(entry));
@@ -156,7 +160,7 @@ fn lock(directory: &Path) -> Result<File, StateError> {
     }
 }
 
-/// A whole new file in place of the old one, if there is one.
+/// Writes `content` to a new file, which atomically replaces any existing one.
 fn replace(
     directory: &Path,
     lock: Arc<File>,
@@ -173,7 +177,7 @@ fn replace(
     }
     let options = OpenOptions::new().create(true).truncate(false).append(true).open(&new);
     let mut file = options.map_err(io_error("create", &new))?;
-    // A file that lies there from a crash is empty from here on.
+    // Truncate any file left by a crash.
     file.set_len(0).map_err(io_error("cut", &new))?;
     file.write_all(&bytes).map_err(io_error("write", &new))?;
     file.sync_all().map_err(io_error("sync", &new))?;
@@ -183,10 +187,10 @@ fn replace(
     Ok(Open { directory: directory.to_owned(), file, _lock: lock })
 }
 
-/// What a file says, and how long it is without a torn end.
+/// Parses a log file. Returns its content, and its length without any torn final write.
 fn read(bytes: &[u8], device: DeviceName, directory: &Path) -> Result<(Content, usize), StateError> {
     let damaged = |offset| StateError::Damaged { path: log_path(directory).display().to_string(), offset };
-    // A file gets its name when it is whole.
+    // A file is renamed into place only when it is complete, so a short header means damage.
     let (head, _) = bytes.split_at_checked(HEAD_BYTES).ok_or(damaged(0))?;
     let name = head.strip_prefix(MAGIC).ok_or(damaged(0))?.trim_ascii_end();
     if name != device.trimmed() {
@@ -202,7 +206,7 @@ fn read(bytes: &[u8], device: DeviceName, directory: &Path) -> Result<(Content, 
         entries.iter().for_each(|entry| content.apply(entry));
         at += length;
     }
-    // Only the last write can be torn: a whole group behind one that is not whole means that what was durable is lost.
+    // Only the last write can be torn. A valid group after an invalid one means that durable data was lost.
     let behind = group_length(&bytes[at..]).and_then(|length| bytes.get(at + length..));
     if behind.is_some_and(|rest| decode_group(rest).is_some()) {
         return Err(damaged(at));
@@ -210,7 +214,8 @@ fn read(bytes: &[u8], device: DeviceName, directory: &Path) -> Result<(Content, 
     Ok((content, at))
 }
 
-/// Appends the entries of one write as a group with a length and checksum. Useful for a [`DeviceStore`] on another medium.
+/// Appends the entries of one write as a group with a length and checksum. Useful for a [`DeviceStore`] on
+/// another medium.
 pub fn encode_group(entries: &[Entry], out: &mut BytesMut) {
     let start = out.len();
     out.put_bytes(0, GROUP_HEAD_BYTES);
@@ -236,13 +241,14 @@ pub fn encode_group(entries: &[Entry], out: &mut BytesMut) {
     out[start + 4..body].copy_from_slice(&checksum.to_be_bytes());
 }
 
-/// What the head of a group says of its length, the head included.
+/// Returns a group's length according to its header, including the header itself.
 fn group_length(bytes: &[u8]) -> Option<usize> {
     let length = u32::from_be_bytes(*bytes.first_chunk::<4>()?);
     (length > 0).then_some(GROUP_HEAD_BYTES + length as usize)
 }
 
-/// Decodes the group at the start of the bytes, and returns its entries and length. Returns `None` if it is torn or missing.
+/// Decodes the group at the start of the bytes, and returns its entries and length. Returns `None` if it is
+/// torn or missing.
 pub fn decode_group(bytes: &[u8]) -> Option<(Vec<Entry>, usize)> {
     let length = group_length(bytes)?;
     let group = bytes.get(..length)?;
@@ -272,7 +278,7 @@ pub fn decode_group(bytes: &[u8]) -> Option<(Vec<Entry>, usize)> {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StateError> + Send + 'static,
 ) -> Result<T, StateError> {
-    // It fails only when the runtime ends, or the work panics.
+    // The join fails only if the runtime shuts down or `work` panics.
     tokio::task::spawn_blocking(work).await.unwrap_or(Err(StateError::Failed))
 }
 

@@ -1,9 +1,9 @@
 //! The client library for devices: a durable inbox and outbox, and a connection to the gateway.
 //!
-//! A message is stored before it is confirmed, and the application receives it from the store. A put is stored before it is
-//! sent, and kept until the gateway reports its outcome. A background task connects and reconnects automatically for as long
-//! as the [`Device`] exists. [`mqe::device_end`] implements the protocol; this crate adds the socket, storage, timers and the
-//! application's API.
+//! A message is stored before it is confirmed, and the application receives it from the store. A put is
+//! stored before it is sent, and kept until the gateway reports its outcome. A background task connects and
+//! reconnects automatically for as long as the [`Device`] exists. [`mqe::device_end`] implements the
+//! protocol; this crate adds the socket, storage, timers and the application's API.
 #![doc = include_str!("../README.md")]
 
 mod driver;
@@ -41,18 +41,19 @@ use driver::{Command, Decision, Driver};
 pub struct Received {
     /// The message's unique id.
     pub uid: Uid,
-    /// The number of times it was sent, including this one.
+    /// The number of times the message was sent, including this delivery.
     pub deliveries: u8,
-    /// Whether it was already in the store when the device was opened. If so, the application may have received it before.
+    /// Whether the message was already in the store when the device was opened. If so, the application may
+    /// have received it before.
     pub again: bool,
     /// The message.
     pub message: DeviceMessage,
 }
 
 impl Received {
-    /// Builds a reply for [`Device::answer`] by MQ's conventions. It is addressed to the reply-to queue, and its CorrelId is
-    /// the request's MsgId, or the request's CorrelId if the request asks for that. Returns `None` if there is no reply-to
-    /// queue.
+    /// Builds a reply for [`Device::answer`] by MQ's conventions. It is addressed to the reply-to queue, and
+    /// its CorrelId is the request's MsgId, or the request's CorrelId if the request asks for that. Returns
+    /// `None` if there is no reply-to queue.
     pub fn reply(&self, text: impl Into<Bytes>) -> Option<NewPut> {
         let request = &self.message.descriptor;
         let queue = Some(request.reply_to_q).filter(|queue| !queue.is_blank())?;
@@ -106,7 +107,7 @@ pub enum DeviceError {
     Closed,
 }
 
-/// What to do about a refusal, to stand behind the gateway's reason.
+/// Returns advice on fixing a refusal, to append to the gateway's reason.
 fn remedy(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::INCARNATION => "; an operator must reset the device",
@@ -128,7 +129,7 @@ pub struct Device {
     task: JoinHandle<()>,
 }
 
-/// Calls that may wait for the device's task.
+/// The maximum number of commands queued for the device's task.
 const COMMANDS_MAX: usize = 64;
 
 impl Device {
@@ -137,7 +138,8 @@ impl Device {
         Self::open_with(options, None).await
     }
 
-    /// Like [`Device::open`], and over TLS if `tls` is given. The gateway's certificate must name the host that is dialled.
+    /// Like [`Device::open`], and over TLS if `tls` is given. The gateway's certificate must name the host
+    /// that is dialled.
     pub async fn open_with(options: DeviceOptions, tls: Option<Connector>) -> Result<Self, DeviceError> {
         Self::open_as(options.name.into(), options, tls).await
     }
@@ -208,8 +210,8 @@ impl Device {
         self.answer(uids, Vec::new()).await.map(drop)
     }
 
-    /// Puts a message. When this returns, the message is durable in the outbox but may not have reached the gateway. See
-    /// [`Device::flush`].
+    /// Puts a message. When this returns, the message is durable in the outbox but may not have reached the
+    /// gateway. See [`Device::flush`].
     pub async fn put(&self, put: NewPut) -> Result<Sequence, DeviceError> {
         let sequences = self.answer(&[], vec![put]).await?;
         sequences.first().copied().ok_or(DeviceError::Closed)
@@ -237,8 +239,8 @@ impl Device {
         self.decide(uid, Decision::Release).await
     }
 
-    /// With [`Intake::Ask`]: returns a message to the gateway until the delay has passed. Later messages are delivered
-    /// meanwhile.
+    /// With [`Intake::Ask`]: returns a message to the gateway until the delay has passed. Later messages are
+    /// delivered meanwhile.
     pub async fn release_for(&self, uid: Uid, delay: Duration) -> Result<(), DeviceError> {
         self.decide(uid, Decision::Defer(delay)).await
     }
@@ -254,7 +256,8 @@ impl Device {
         Ok(Flushed { outcomes, open })
     }
 
-    /// Waits until the gateway has acknowledged all confirms, rejections and puts. Returns `false` on timeout.
+    /// Waits until the gateway has acknowledged all confirms, rejections and puts. Returns `false` on
+    /// timeout.
     pub async fn settle(&mut self, wait: Duration) -> Result<bool, DeviceError> {
         self.until(wait, |status| status.settled).await
     }
@@ -267,7 +270,7 @@ impl Device {
     ) -> Result<bool, DeviceError> {
         let look = self.status.wait_for(|status| status.is_over() || wanted(status));
         let found = time::timeout(wait, look).await;
-        // The status is borrowed as long as what was found.
+        // Reduce the result to a `bool` first, because it borrows the status.
         match found.map(|status| status.is_ok_and(|status| !status.is_over())) {
             Err(_) => Ok(false),
             Ok(true) => Ok(true),
@@ -285,18 +288,19 @@ impl Device {
         self.status.clone()
     }
 
-    /// Closes the device gracefully, waiting up to `wait` for outstanding acknowledgements. Returns `false` if some are
-    /// missing; that work stays in the store and completes when the device is reopened.
+    /// Closes the device gracefully, waiting up to `wait` for outstanding acknowledgements. Returns `false`
+    /// if some are missing; that work stays in the store and completes when the device is reopened.
     pub async fn close(mut self, wait: Duration) -> Result<bool, DeviceError> {
         let settled = self.settle(wait).await;
         let Self { commands, task, .. } = self;
         drop(commands);
-        // A panic of the task has been seen as an error by now.
+        // Ignore the join error, because a panic in the task has already been reported as an error.
         let _ = task.await;
         settled
     }
 
-    /// Stops the device immediately, as a crash would. Anything that is not durable is lost, and the gateway is not notified.
+    /// Stops the device immediately, as a crash would. Anything that is not durable is lost, and the gateway
+    /// is not notified.
     pub async fn crash(self) {
         self.task.abort();
         let _ = self.task.await;

@@ -1,4 +1,5 @@
-//! The way to the gateway: waiting to connect, connecting, connected. Reads while it writes.
+//! The connection to the gateway, in its three states: waiting to connect, connecting and connected. It keeps
+//! reading while it writes.
 
 use std::collections::VecDeque;
 use std::io;
@@ -13,12 +14,12 @@ use tokio::io::{Interest, Ready};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{self, Instant};
 
-/// Bytes taken from the socket at once.
+/// The maximum number of bytes per socket read.
 const READ_BYTES_MAX: usize = 16 * 1024;
 
 type Connecting = Pin<Box<dyn Future<Output = io::Result<(Socket, SocketAddr)>> + Send>>;
 
-/// The link.
+/// The state of the connection to the gateway.
 pub(super) enum Link {
     Waiting(Instant),
     Connecting(Connecting),
@@ -46,7 +47,7 @@ impl Socket {
         })
     }
 
-    /// Waits until there is input, or room for pending output.
+    /// Waits until the socket is readable, or writable if output is pending.
     async fn ready(&self, has_output: bool) -> io::Result<Ready> {
         let interest =
             |writes| if writes { Interest::READABLE | Interest::WRITABLE } else { Interest::READABLE };
@@ -64,16 +65,16 @@ impl Socket {
     }
 }
 
-/// What happened on it.
+/// An event on a [`Link`].
 #[derive(Debug)]
 pub(super) enum LinkEvent {
-    /// The pause is over.
+    /// The reconnect delay has passed.
     Dial,
     /// Connected to this address.
     Connected(SocketAddr),
     /// Connecting failed, or the connection broke.
     Broken(io::Error),
-    /// Some of the output was written, or there may be input: [`Link::read`].
+    /// Some output was written, or input may be available from [`Link::read`].
     Moved,
 }
 
@@ -83,7 +84,7 @@ impl Link {
         Self::Connecting(Box::pin(async move {
             let mut failure: Option<(&str, io::Error)> = None;
             let mut fail = |entry, error| {
-                // A failed handshake explains more than an address that did not answer.
+                // Keep a TLS handshake error, because it is more informative than an unreachable address.
                 if failure.as_ref().is_none_or(|(_, first)| TlsError::inside(first).is_none()) {
                     failure = Some((entry, error));
                 }
@@ -109,7 +110,7 @@ impl Link {
         }))
     }
 
-    /// Moves on. Can be cancelled without loss.
+    /// Waits for the next event, writing pending output if possible. Cancel safe.
     pub(super) async fn event(&mut self, out: &mut Output) -> LinkEvent {
         match self {
             Self::Waiting(until) => {
@@ -124,12 +125,13 @@ impl Link {
                 Err(error) => LinkEvent::Broken(error),
             },
             Self::Up(socket) => {
-                // `ready` does not yield by itself when the socket is always ready.
+                // `ready` never yields if the socket is always ready.
                 tokio::task::coop::consume_budget().await;
                 let moved = match socket.ready(!out.is_empty()).await {
                     Ok(ready) if ready.is_writable() => match out.write(socket) {
                         Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
-                        // The input may say why the gateway closed the connection.
+                        // Ignore the write error and read first, because the input may explain why the
+                        // gateway closed the connection.
                         Err(_) if ready.is_readable() => Ok(()),
                         written => written,
                     },
@@ -143,7 +145,7 @@ impl Link {
         }
     }
 
-    /// Hands over what has come; at most one read.
+    /// Reads at most once, and passes the bytes to `take`.
     pub(super) fn read(&mut self, take: impl FnOnce(&[u8])) -> io::Result<()> {
         let read = match self {
             Self::Up(Socket::Tcp(stream)) => {
@@ -174,8 +176,9 @@ pub(super) fn entries(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim)
 }
 
-/// Addresses that were tried without getting a session, or that went silent, oldest first. Without this, the first address
-/// would be dialled forever if it accepts and then refuses, closes or stays silent. Clones share the list.
+/// The addresses that were tried without getting a session, or that stopped responding, oldest first. Without
+/// this list, the first address would be dialled forever if it accepts connections but then refuses, closes
+/// or stays silent. Clones share the list.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Suspects(Arc<Mutex<Vec<SocketAddr>>>);
 
@@ -195,7 +198,7 @@ impl Suspects {
         self.list().retain(|known| *known != address);
     }
 
-    /// Addresses are dialled in the order of this value.
+    /// Returns the sort key by which addresses are dialled, lowest first.
     fn rank(&self, address: SocketAddr) -> Option<usize> {
         self.list().iter().position(|known| *known == address)
     }
@@ -205,8 +208,8 @@ impl Suspects {
     }
 }
 
-/// Consecutive refusals that name a delay. A standby's refusal does not delay the attempt at the next address, so the delay
-/// is kept until there have been as many refusals as addresses.
+/// Tracks consecutive refusals that specify a retry delay. A standby's refusal must not delay the attempt at
+/// the next address, so the delay applies only once there have been as many refusals as addresses.
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
     count: usize,
@@ -214,14 +217,14 @@ pub(super) struct Refusals {
 }
 
 impl Refusals {
-    /// Returns the delay to wait now, if any.
+    /// Records a refusal, and returns the delay to wait now, if any.
     pub(super) fn add(&mut self, delay: Duration, addresses: usize) -> Option<Duration> {
         (self.count, self.longest) = (self.count + 1, self.longest.max(delay));
         (self.count >= addresses).then(|| std::mem::take(self).longest)
     }
 }
 
-/// Bytes that wait to be written.
+/// The queue of bytes to write.
 #[derive(Debug, Default)]
 pub(super) struct Output {
     pieces: VecDeque<Bytes>,

@@ -1,5 +1,4 @@
-//! A device's store in memory, for simulated devices: it survives a simulated crash with what was synced, and
-//! nothing else.
+//! An in-memory store for simulated devices. Only synced writes survive a simulated crash.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -44,7 +43,7 @@ impl DeviceStore for MemoryStore {
 
     async fn write(&mut self, entries: Vec<Entry>) -> Result<(), StateError> {
         if self.disk.sync_time.is_zero() {
-            // A crash can still come before the sync.
+            // Yield, so that a crash can still happen before the sync.
             tokio::task::yield_now().await;
         } else {
             tokio::time::sleep(self.disk.sync_time).await;

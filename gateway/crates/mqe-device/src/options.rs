@@ -1,4 +1,4 @@
-//! How a device behaves.
+//! The options of a device.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -22,18 +22,19 @@ pub struct DeviceOptions {
     pub token: Bytes,
     /// A human-readable description of the device.
     pub product: String,
-    /// Where the device keeps its state.
+    /// The location of the device's state.
     pub place: Place,
-    /// Whether the device receives messages, and who accepts them.
+    /// Whether the device receives messages, and whether the library or the application accepts them.
     pub intake: Intake,
     /// The number of messages requested at a time.
     pub window_messages: u32,
     /// The number of bytes requested at a time.
     pub window_bytes: u32,
-    /// How long a GET waits at the gateway. With zero, the device requests messages until none are left, and then stops
-    /// requesting on that connection.
+    /// The time that a GET waits at the gateway. With zero, the device requests messages until none are left,
+    /// and then stops requesting on that connection.
     pub get_wait: Duration,
-    /// With [`Intake::Store`]: the total number of messages to accept while the device is open. Further messages are released.
+    /// With [`Intake::Store`]: the total number of messages to accept while the device is open. Further
+    /// messages are released.
     pub take_max: Option<u64>,
     /// With [`Intake::Store`]: stop requesting messages while this many are not yet marked as used.
     pub unused_max: usize,
@@ -47,7 +48,7 @@ pub struct DeviceOptions {
     pub counts: Arc<Counts>,
 }
 
-/// Leaves out the token.
+/// Omits the token.
 impl fmt::Debug for DeviceOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("DeviceOptions")
@@ -83,11 +84,12 @@ impl DeviceOptions {
     }
 }
 
-/// Where to connect.
+/// The addresses that a device connects to.
 #[derive(Clone)]
 pub enum Route {
-    /// A fixed address, as `host:port`, or the addresses of a gateway's nodes, separated by commas. The device stays with the
-    /// node that serves it, and goes on to the next after a refusal, a failed connection or silence.
+    /// A fixed address, as `host:port`, or the addresses of a gateway's nodes, separated by commas. The
+    /// device stays with the node that serves it, and tries the next after a refusal, a failed connection or
+    /// a timeout.
     To(String),
     /// A function that returns the address or list for each connection, given its number from 0.
     Each(Arc<dyn Fn(u64) -> String + Send + Sync>),
@@ -111,7 +113,7 @@ impl fmt::Debug for Route {
     }
 }
 
-/// Where a device keeps its state.
+/// The location of a device's state.
 #[derive(Debug, Clone)]
 pub enum Place {
     /// In memory. The state is lost when the last clone of the disk is dropped.
@@ -120,13 +122,14 @@ pub enum Place {
     Directory(PathBuf),
 }
 
-/// How a device receives messages.
+/// The mode in which a device receives messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Intake {
     /// Request, store and confirm messages automatically.
     Store,
-    /// Request messages, and let the application accept, reject or release each one while the connection lasts. No more are
-    /// requested until the whole window is decided. Undecided messages are redelivered if the connection breaks.
+    /// Request messages, and let the application accept, reject or release each one while the connection
+    /// lasts. No more are requested until the whole window is decided. Undecided messages are redelivered if
+    /// the connection breaks.
     Ask,
     /// Do not request messages.
     Off,

@@ -1,4 +1,4 @@
-//! For a device that is connected only now and then: MQe's *home server queue*.
+//! Polling for devices that connect only occasionally, like MQe's *home server queue*.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use tokio::time::{self, Instant};
 
 use crate::{Connector, Device, DeviceError, DeviceOptions};
 
-/// What a [`Poller`] does after a poll that did not reach the gateway.
+/// The behaviour of a [`Poller`] after a poll that did not reach the gateway.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AfterFailure {
     /// Poll again after the interval.
@@ -28,7 +28,8 @@ pub struct Poller {
     trigger: Trigger,
 }
 
-/// Makes a [`Poller`] poll immediately, like MQe's `triggerTransmission`: for example when the network comes up.
+/// Makes a [`Poller`] poll immediately, like MQe's `triggerTransmission`: for example when the network comes
+/// up.
 #[derive(Debug, Clone, Default)]
 pub struct Trigger(Arc<Notify>);
 
@@ -40,7 +41,8 @@ impl Trigger {
 }
 
 impl Poller {
-    /// Creates a poller whose first poll is due immediately. With an interval of zero, it polls only when triggered.
+    /// Creates a poller whose first poll is due immediately. With an interval of zero, it polls only when
+    /// triggered.
     pub fn new(options: DeviceOptions, interval: Duration, after_failure: AfterFailure) -> Self {
         let options = DeviceOptions { get_wait: Duration::ZERO, ..options };
         let due = (!interval.is_zero()).then(Instant::now);
@@ -62,9 +64,9 @@ impl Poller {
         self.due
     }
 
-    /// Waits for the next poll, and returns the device once its first connection attempt has succeeded or failed.
-    /// [`Status::ready`] tells which, and [`Status::empty`] tells when all messages have arrived. The device accepts puts
-    /// either way. Close it before the next poll.
+    /// Waits for the next poll, and returns the device once its first connection attempt has succeeded or
+    /// failed. [`Status::ready`] tells which, and [`Status::empty`] tells when all messages have arrived. The
+    /// device accepts puts either way. Close it before the next poll.
     ///
     /// [`Status::ready`]: crate::Status::ready
     /// [`Status::empty`]: crate::Status::empty

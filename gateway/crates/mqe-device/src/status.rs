@@ -1,4 +1,4 @@
-//! What can be seen of a device from outside of its task.
+//! The status and counters that a device's task publishes.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -19,7 +19,7 @@ pub struct Status {
     pub puts: u64,
     /// The number of GETs that returned nothing, meaning that all waiting messages had been delivered.
     pub empty: u64,
-    /// Why the device is not ready, if known.
+    /// The reason why the device is not ready, if known.
     pub trouble: Option<String>,
     /// The error that stopped the device, if any.
     pub error: Option<DeviceError>,
@@ -69,7 +69,7 @@ counts! {
     put_refused;
 }
 
-/// One more, or several.
+/// Adds `by` to a counter.
 pub(super) fn count(counter: &AtomicU64, by: usize) {
     counter.fetch_add(by as u64, Ordering::Relaxed);
 }

@@ -1,4 +1,4 @@
-//! What a device keeps over a crash, and the trait behind which it does so.
+//! The state that a device keeps across crashes, and the [`DeviceStore`] trait that persists it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Debug;
@@ -23,7 +23,7 @@ pub enum Entry {
 pub struct Kept {
     /// The message's unique id.
     pub uid: Uid,
-    /// The number of times it was sent.
+    /// The number of times the message was sent.
     pub deliveries: u8,
     /// The encoded message without its payload.
     pub envelope: Bytes,
@@ -36,7 +36,7 @@ pub struct Kept {
 pub struct Content {
     /// The protocol's state.
     pub state: DeviceState,
-    /// Messages that the application has not used, in the order in which they came.
+    /// The messages that the application has not marked as used, keyed by order of arrival.
     unused: BTreeMap<u64, Kept>,
     places: HashMap<Uid, u64>,
     next_place: u64,
@@ -48,7 +48,7 @@ impl Content {
         match entry {
             Entry::Record(record) => {
                 self.state.apply(record);
-                // A note without an envelope says of a used message that it is not confirmed yet.
+                // A record without an envelope refers to a message that is used but not yet confirmed.
                 if let DeviceRecord::Noted { uid, envelope, payload } = record
                     && !envelope.is_empty()
                     && !self.places.contains_key(uid)
@@ -109,8 +109,8 @@ pub trait DeviceStore: Debug + Send + 'static {
     /// Returns the content, including everything written so far.
     fn content(&self) -> &Content;
 
-    /// Writes entries atomically. They are durable when the future completes. If the future is dropped, they may or may not be
-    /// durable, and the store must be reopened.
+    /// Writes entries atomically. They are durable when the future completes. If the future is dropped, they
+    /// may or may not be durable, and the store must be reopened.
     fn write(&mut self, entries: Vec<Entry>) -> impl Future<Output = Result<(), StateError>> + Send;
 }
 

@@ -1,4 +1,4 @@
-//! The store in a directory: what was durable is there again, whatever byte the file was cut at.
+//! Tests of [`FileStore`]: durable writes are recovered, wherever the file is truncated.
 
 use mq_wire::{QMgrName, QName};
 use mqe::device_end::OutboxPut;
@@ -37,7 +37,7 @@ fn put(sequence: u64, payload: &[u8]) -> Entry {
     Entry::Record(DeviceRecord::Put { sequence: Sequence(sequence), put })
 }
 
-/// A life of a device, write by write.
+/// Returns a typical sequence of a device's writes.
 fn life() -> Vec<Vec<Entry>> {
     let resuming = DeviceRecord::Resuming { incarnation: Incarnation(1), session: SessionId(9) };
     vec![
@@ -65,7 +65,7 @@ async fn write_all(directory: &Path, writes: &[Vec<Entry>]) -> FileStore {
     store
 }
 
-/// What can be seen of a content: places are its own.
+/// Returns the observable part of a `Content`, without its internal positions.
 fn seen(content: &Content) -> (mqe::device_end::DeviceState, Vec<crate::Kept>) {
     (content.state.clone(), content.unused().cloned().collect())
 }
@@ -86,7 +86,7 @@ async fn what_was_written_is_there_again() {
 async fn a_file_that_is_cut_at_any_byte_holds_the_writes_before_it() {
     let directory = tempfile::tempdir().unwrap();
     let life = life();
-    // Where each write ends.
+    // The offset at which each write ends.
     let mut ends = vec![HEAD_BYTES];
     let mut store = FileStore::open(directory.path(), device()).unwrap();
     for entries in &life {
@@ -102,7 +102,7 @@ async fn a_file_that_is_cut_at_any_byte_holds_the_writes_before_it() {
         let mut store = FileStore::open(directory.path(), device()).unwrap();
         assert_eq!(*store.content(), content(&life[..writes]), "cut at {cut}");
         assert_eq!(store.length(), ends[writes], "cut at {cut}");
-        // And it goes on from there.
+        // The store accepts further writes after recovery.
         store.write(noted(99, b"later")).await.unwrap();
         let then = seen(store.content());
         drop(store);
@@ -121,7 +121,7 @@ async fn damage_in_the_middle_is_no_torn_end() {
     fs::write(&path, &bytes).unwrap();
     let error = FileStore::open(directory.path(), device()).unwrap_err();
     assert!(matches!(error, StateError::Damaged { offset: HEAD_BYTES, .. }), "{error}");
-    // So is a head that is not one.
+    // An invalid header is also reported as damage.
     fs::write(&path, b"something else").unwrap();
     let error = FileStore::open(directory.path(), device()).unwrap_err();
     assert!(matches!(error, StateError::Damaged { offset: 0, .. }), "{error}");
@@ -159,7 +159,7 @@ async fn a_file_that_grew_is_written_anew() {
     store.write(noted(200, b"more")).await.unwrap();
     let then = seen(store.content());
     drop(store);
-    // A crash while it was written anew leaves a part of a new file: the old one counts.
+    // A crash during compaction leaves a partial new file, which must be ignored.
     fs::write(new_path(directory.path()), b"MQEDE").unwrap();
     let store = FileStore::open(directory.path(), device()).unwrap();
     assert_eq!(seen(store.content()), then);
