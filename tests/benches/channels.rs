@@ -1,8 +1,9 @@
-//! A message channel between two queue managers on loopback, each in a process of its own, against puts to a local queue and a
-//! bare TCP ping-pong in the same run; then many channels at once. Prints figures and ratios, and asserts nothing.
+//! Measures a message channel between two queue manager processes on loopback, and compares it with puts to a
+//! local queue and a bare TCP round trip in the same run. Then measures many channels at once. Prints results
+//! and ratios, and asserts no timings.
 //!
-//! `cargo bench -p integration-tests --bench channels [-- MESSAGES]`. The data directories are in the folder for temporary files (`TMPDIR`); one
-//! in memory proves nothing.
+//! `cargo bench -p integration-tests --bench channels [-- MESSAGES]`. The data directories are under
+//! `TMPDIR`, which must be on a disk for the results to be meaningful.
 
 #![expect(clippy::unwrap_used, reason = "a bench stops at the first surprise")]
 
@@ -25,7 +26,7 @@ const ROUNDS: usize = 9;
 const PING: Sizes = Sizes { question: 64, answer: 64 };
 const TIME: Duration = Duration::from_secs(120);
 
-/// Puts in units of work; messages a second.
+/// Puts `count` messages in units of work, and returns the rate in messages per second.
 fn put(app: &mut Mq, queue: &str, q_mgr: &str, md: &Mqmd, count: usize) -> f64 {
     let handle = app.open(queue, q_mgr, OpenOptions::OUTPUT).unwrap();
     let body = vec![b'x'; BODY_BYTES];
@@ -42,7 +43,8 @@ fn put(app: &mut Mq, queue: &str, q_mgr: &str, md: &Mqmd, count: usize) -> f64 {
     rate
 }
 
-/// A backlog goes through the channel, which has these attributes at both ends; messages a second.
+/// Sends a backlog through the channel, with `attributes` set at both ends. Returns the rate in messages per
+/// second.
 fn drain(pair: &Pair, attributes: &str, md: &Mqmd, messages: usize) -> f64 {
     let Pair { one, two } = pair;
     for attributes in ["BATCHSZ(50) MSGEXIT(' ') SENDEXIT(' ') RCVEXIT(' ')", attributes] {
@@ -50,7 +52,7 @@ fn drain(pair: &Pair, attributes: &str, md: &Mqmd, messages: usize) -> f64 {
     }
     let (mut first, mut last) = (app(one), app(two));
     put(&mut first, "DEV.QUEUE.1", "QM.TWO", md, messages);
-    // This one says that all before it are there.
+    // A marker message. Its arrival shows that all earlier messages have arrived.
     put(&mut first, "DEV.QUEUE.2", "QM.TWO", md, 1);
     let end = last.open("DEV.QUEUE.2", "", OpenOptions::INPUT_SHARED).unwrap();
     let begun = Instant::now();
@@ -65,7 +67,7 @@ fn drain(pair: &Pair, attributes: &str, md: &Mqmd, messages: usize) -> f64 {
 
 fn main() {
     let messages = std::env::args().skip(1).find_map(|arg| arg.parse().ok()).unwrap_or(10_000);
-    // With segments of the usual size.
+    // Keep the default segment size.
     let [one, two] = ["QM.ONE", "QM.TWO"].map(|name| {
         let config = format!("[queue_manager]\nname = \"{name}\"\n");
         let mut service = Service::prepare(GATEWAY).named(name, "GATE1").with_config(&config);
@@ -112,7 +114,7 @@ fn main() {
     many(&pair.one, &mut pair.two, &mut first);
 }
 
-/// One message after the other, each when the one before it can be had at the other end.
+/// Measures latency by putting one message at a time, and getting it at the other end before the next put.
 fn singles(one: &Service, two: &Service, first: &mut Mq) {
     Pair::CHANNEL.start(one, two);
     let mut last = app(two);
@@ -144,7 +146,7 @@ fn singles(one: &Service, two: &Service, first: &mut Mq) {
     );
 }
 
-/// Many channels, each with a transmission queue of its own, all started at once.
+/// Starts many channels at once, each with its own transmission queue.
 fn many(one: &Service, two: &mut Service, first: &mut Mq) {
     for number in 0..CHANNELS {
         two.mqsc(&format!("DEFINE QLOCAL(Q{number})"));
@@ -158,7 +160,7 @@ fn many(one: &Service, two: &mut Service, first: &mut Mq) {
         put(first, &format!("Q{number}"), "", &persistent(), EACH);
     }
     let before = two.resident_kib();
-    // So that none has a head start.
+    // Freeze the receiver so that no channel has a head start.
     two.process().held(|| {
         for number in 0..CHANNELS {
             one.mqsc(&format!("START CHANNEL(C{number})"));

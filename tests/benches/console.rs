@@ -1,4 +1,5 @@
-//! What the console costs with 100,000 devices: the time of its pages, and throughput with and without it.
+//! Measures the cost of the console with 100,000 devices: page load times, and throughput with and without
+//! it.
 //!
 //! `cargo bench -p integration-tests --bench console [-- ROUNDS]`
 
@@ -16,9 +17,9 @@ use integration_tests::service::Service;
 const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
 const DEVICE_SIM: &str = env!("CARGO_BIN_EXE_device-sim-under-test");
 const DEVICES: u32 = 100_000;
-/// The overview's own refresh interval.
+/// The refresh interval of the overview page.
 const REFRESH: Duration = Duration::from_secs(5);
-/// An open console shows the overview, and its operator loads the slowest page of devices as often.
+/// The pages loaded in each refresh interval: the overview, and the slowest page of devices.
 const OPEN_PAGES: [&str; 2] = ["", "devices?sort=waiting"];
 
 fn main() {
@@ -63,7 +64,7 @@ fn restart(service: &mut Service, console: bool) {
     service.restart();
 }
 
-/// The time in which 200 devices receive 200,000 messages.
+/// Returns the time that 200 devices take to receive 200,000 messages.
 fn deliver(service: &Service, is_open: bool) -> Duration {
     let (done, waiting) = mpsc::channel::<()>();
     let console = is_open.then(|| Console::of(service));

@@ -1,4 +1,5 @@
-//! `runmqdlq` against a client that only gets and puts, and with 200 rules against one; in turns, medians. Asserts no time.
+//! Compares `runmqdlq` with a client that only gets and puts, and 200 rules with one rule. The variants
+//! alternate, and the results are medians. Asserts no timings.
 //!
 //! `cargo bench -p integration-tests --bench dead_letters [-- LETTERS]`
 

@@ -1,5 +1,6 @@
-//! Persistent JMS sends and receives of 1 KiB in transactions of 50, beside ActiveMQ Artemis with a synced journal and a TCP
-//! ping-pong. One Java program measures all of them in turn (`interop/artemis/Throughput.java`). It asserts nothing.
+//! Measures persistent JMS sends and receives of 1 KiB in transactions of 50, compared with ActiveMQ Artemis
+//! with a synced journal and with a TCP round trip. One Java program measures all of them in turn
+//! (`interop/artemis/Throughput.java`). Asserts no timings.
 //!
 //! `cargo bench -p integration-tests --bench jms`. It needs Java and Maven, which fetches Artemis.
 
@@ -13,9 +14,10 @@ use integration_tests::process;
 use integration_tests::service::free_address;
 
 const MESSAGES: usize = 20_000;
-/// Rounds that only warm up the virtual machines.
+/// The number of initial rounds that only warm up the JVMs.
 const WARM_UP: usize = 2;
-/// Artemis's installer fits this timeout to the disk, so it runs with both values and the better result counts.
+/// The journal buffer timeouts for Artemis. Its installer tunes this value to the disk, so both are run and
+/// the better result counts.
 const JOURNAL_BUFFER_NS: [&str; 2] = ["0", "300000"];
 const TIME: Duration = Duration::from_secs(1_800);
 

@@ -1,12 +1,14 @@
-//! What a backlog costs: resident memory, the time from a start to the first delivery, and disk space after a drain.
+//! Measures the cost of a backlog: resident memory, the time from startup to the first delivery, and disk
+//! space after a drain.
 //!
 //! `cargo bench -p integration-tests --bench memory [-- [short] [backlog] [rebuild] [disk]]`
 //!
-//! - `backlog`: 100,000 devices with 1 million waiting messages, and then with 10 million. It needs about 12 GB of disk.
+//! - `backlog`: 100,000 devices with 1 million waiting messages, and then with 10 million. It needs about 12
+//!   GB of disk.
 //! - `rebuild`: the peak memory of a start with 2 million waiting messages, with and without `index/`.
-//! - `disk`: what is left after 1 GiB of messages was stored and drained.
+//! - `disk`: the disk space still in use after 1 GiB of messages was stored and drained.
 //!
-//! `short` has a tenth of each. Data is in the folder for temporary files (`TMPDIR`), which must not be in memory.
+//! `short` uses a tenth of each. The data is under `TMPDIR`, which must be on a disk.
 
 #![expect(clippy::unwrap_used, reason = "a bench stops at the first surprise")]
 
@@ -21,7 +23,8 @@ const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
 const PARTS: [&str; 3] = ["backlog", "rebuild", "disk"];
 const BODY_BYTES: usize = 256;
 const STARTS: usize = 5;
-/// Longer than the ten seconds over which jemalloc returns freed pages, and after which the journal drops its spares.
+/// The idle time before a measurement. It exceeds the ten seconds within which jemalloc returns freed pages,
+/// and after which the journal deletes its spare segments.
 const REST: Duration = Duration::from_secs(15);
 const MIB: f64 = (1 << 20) as f64;
 
@@ -70,7 +73,7 @@ async fn backlog(devices: usize) {
         starts.sort_by(f64::total_cmp);
         let after_start = service.resident_kib() as f64 / 1024.0;
         let (sled, runs) = (service.metric("mqe_sled_disk_bytes") / MIB, service.metric("mqe_sled_runs"));
-        // A kill in the middle of work: some devices have drained, and new messages are not flushed.
+        // Kill an active store: some devices have drained, and new messages are not flushed yet.
         let drained: Vec<usize> = unused.by_ref().take(devices / 100).collect();
         let begun = Instant::now();
         swarm::drain(Lean::many(&service, &drained, 64), 50, each).await;
@@ -99,7 +102,7 @@ async fn rebuild(devices: usize, each: usize) {
     for _ in 0..20 {
         swarm::feed(&service, &numbers, each / 20, BODY_BYTES).await;
     }
-    // Compaction after the puts would inflate the normal start.
+    // Wait for compaction to finish, because it would inflate the results of the normal start.
     let mut written = -1.0;
     while std::mem::replace(&mut written, service.metric("mqe_store_written_bytes_total")) < written {
         wait::pause(REST);
@@ -159,7 +162,7 @@ async fn disk(devices: usize) {
     row("30 s after the drain (target 10 %)");
 }
 
-/// The allocated bytes of a file or folder.
+/// Returns the allocated size of a file or directory, in bytes.
 fn disk_bytes(path: &Path) -> f64 {
     use std::os::unix::fs::MetadataExt;
     match std::fs::read_dir(path) {

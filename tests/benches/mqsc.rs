@@ -1,15 +1,15 @@
-//! Administration at scale, each figure beside one of the same run that says what the machine can do. Prints figures and ratios; it
-//! asserts nothing.
+//! Measures administration at scale. Each result is compared with a baseline from the same run that shows
+//! what the host can do. Prints results and ratios, and asserts no timings.
 //!
-//! | part | what is compared |
+//! | Part | Comparison |
 //! |---|---|
-//! | `define` | definitions of a script at a start (`--mqsc`), with as many bytes written in groups and synced |
-//! | `runmqsc` | definitions one after the other, over the admin listener and over the command server, with a ping-pong and a sync each |
-//! | `start` | a start with many objects, with one of an empty queue manager |
-//! | `display` | puts while all objects are displayed again and again, with puts while nothing is; and the memory that it takes |
+//! | `define` | Definitions from a script at startup (`--mqsc`), against writing and syncing as many bytes in groups |
+//! | `runmqsc` | Sequential definitions over the admin listener and over the command server, against one TCP round trip and one sync each |
+//! | `start` | A start with many objects, against that of an empty queue manager |
+//! | `display` | Puts while all objects are displayed repeatedly, against puts on an idle queue manager. Also reports the memory used |
 //!
-//! `cargo bench -p integration-tests --bench mqsc [-- [--short]]`: `--short` has a tenth of the objects. The data directory is in the
-//! folder for temporary files (`TMPDIR`); one in memory proves nothing.
+//! `cargo bench -p integration-tests --bench mqsc [-- [--short]]`. `--short` uses a tenth of the objects. The
+//! data directory is under `TMPDIR`, which must be on a disk for the results to be meaningful.
 
 #![expect(clippy::unwrap_used, reason = "a bench stops at the first surprise")]
 
@@ -27,10 +27,10 @@ use integration_tests::service::Service;
 use mq_wire::{Mqmd, OpenOptions, PutOptions};
 
 const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
-/// What a journal writes at a time when much waits.
+/// The size of one journal write under load.
 const GROUP_BYTES: usize = 1 << 20;
 const SLICE: Duration = Duration::from_secs(2);
-/// A definition as a message, and its answer.
+/// The sizes of a definition command and its response.
 const PING: Sizes = Sizes { question: 512, answer: 256 };
 
 fn main() {
@@ -45,7 +45,7 @@ fn main() {
     display(&mut service, many);
 }
 
-/// A service with nothing but what all have, and how long a start of it takes.
+/// Returns a service with only the default objects, and the time that it takes to start.
 fn empty() -> (Service, Duration) {
     let mut service = Service::start(GATEWAY);
     service.stop().succeeded();
@@ -59,7 +59,7 @@ fn restart(service: &mut Service) -> Duration {
     begun.elapsed()
 }
 
-/// Starts it once with a script of definitions, and says how long that took.
+/// Starts the service once with a script of `count` definitions, and returns the time until it was ready.
 fn apply(service: &mut Service, prefix: &str, count: usize) -> Duration {
     let mut script = String::new();
     for number in 0..count {
@@ -184,7 +184,7 @@ fn display(service: &mut Service, many: usize) {
     );
 }
 
-/// The 99th percentile of non-persistent puts, one after the other.
+/// Returns the 99th percentile latency of sequential non-persistent puts.
 fn put_p99(service: &Service, span: Duration) -> Duration {
     let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
     let handle = app.open("DEV.QUEUE.1", "", OpenOptions::INPUT_SHARED | OpenOptions::OUTPUT).unwrap();

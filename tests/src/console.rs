@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-/// Returns the whole response. A form makes the request a POST.
+/// Sends a request and returns the whole response. The request is a POST if `form` is not empty.
 pub fn request(address: SocketAddr, page: &str, headers: &[&str], form: &str) -> String {
     let method = if form.is_empty() { "GET" } else { "POST" };
     let headers: String = headers.iter().map(|header| format!("{header}\r\n")).collect();
@@ -18,13 +18,13 @@ pub fn request(address: SocketAddr, page: &str, headers: &[&str], form: &str) ->
     response
 }
 
-/// Returns what follows `start`, up to `end`.
+/// Returns the text between `start` and the next `end`.
 #[track_caller]
 pub fn between<'a>(text: &'a str, start: &str, end: char) -> &'a str {
     text.split_once(start).unwrap_or_else(|| panic!("{start} is not in {text}")).1.split(end).next().unwrap()
 }
 
-/// Returns the Cookie header of a new session.
+/// Logs in and returns the `Cookie` header for the new session.
 pub fn log_in(address: SocketAddr, token: &str) -> String {
     let response = request(address, "/console/login", &[], &format!("token={token}"));
     format!("Cookie: {}", between(&response, "set-cookie: ", ';'))

@@ -1,6 +1,8 @@
-//! A relay in front of a queue manager that knows where a segment of the MQ protocol ends, and does one thing wrong when it is
-//! told to: cuts before the n-th request, swallows its answer and cuts, backs out what was to be committed and says so, says
-//! that what was committed was not, or holds a request or an answer until a test says what becomes of it ([`Held`]).
+//! A fault-injecting proxy in front of a queue manager that understands MQ segment boundaries.
+//!
+//! Once armed, it injects one fault. It can disconnect before the n-th request, drop that request's reply and
+//! disconnect, turn a commit into a backout, report a successful commit as failed, or hold a request or reply
+//! until the test releases it ([`Held`]).
 
 mod held;
 
@@ -16,34 +18,35 @@ pub use held::Held;
 
 use crate::wait;
 
-/// What goes wrong; requests are counted over all connections from the moment at which it is armed.
+/// A fault to inject. Requests are counted across all connections, starting when the fault is armed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// The connection ends instead of the n-th request.
+    /// Closes the connection instead of forwarding the n-th request.
     CutBefore(u32),
-    /// The n-th request is done, and the connection ends instead of its answer.
+    /// Forwards the n-th request, then closes the connection instead of forwarding the reply.
     CutAfter(u32),
-    /// The n-th MQCMIT is backed out and answered with 2003.
+    /// Turns the n-th MQCMIT into a backout, and replies with reason 2003.
     BackOut(u32),
-    /// The n-th MQCMIT is done, and answered with a failure that says nothing about that: 2195.
+    /// Forwards the n-th MQCMIT, but replies with reason 2195, which leaves the outcome unknown to the
+    /// client.
     Deny(u32),
-    /// The n-th request stays in the relay.
+    /// Holds the n-th request in the proxy.
     HoldRequest(u32),
-    /// The n-th request is done, and its answer stays in the relay.
+    /// Forwards the n-th request, and holds its reply in the proxy.
     HoldAnswer(u32),
-    /// The n-th segment of the called end stays in the relay, whether it answers anything or not.
+    /// Holds the n-th segment from the server, whether or not it is a reply.
     HoldFromServer(u32),
-    /// The n-th MQCMIT stays in the relay.
+    /// Holds the n-th MQCMIT in the proxy.
     HoldCommit(u32),
 }
 
-/// Completion and reason codes of the answers.
+/// Completion and reason codes used in replies.
 const MQCC_WARNING: u32 = 1;
 const MQCC_FAILED: u32 = 2;
 const MQRC_BACKED_OUT: u32 = 2003;
 const MQRC_UNEXPECTED_ERROR: u32 = 2195;
 
-/// Calls, and answers to them.
+/// Segment types of MQI calls and their replies.
 const MQDISC: u8 = 0x82;
 const MQCLOSE: u8 = 0x84;
 const MQGET: u8 = 0x85;
@@ -53,10 +56,12 @@ const MQCMIT_REPLY: u8 = 0x9A;
 const MQCLOSE_REPLY: u8 = 0x94;
 const MQBACK_REPLY: u8 = 0x9B;
 const MQGET_REPLY: u8 = 0x95;
-/// A segment's type stands behind id, length and byte order; in a TSHM behind two more ids.
+/// The offset of the segment type, in a TSH and in a TSHM. It follows the id, length and byte order, and in a
+/// TSHM two more ids.
 const TYPE: [usize; 2] = [9, 17];
 const HEADER: [usize; 2] = [28, 36];
-/// Places in the API header behind it: length, completion code, reason, handle.
+/// Offsets in the API header, which follows the transport header and holds the length, completion code,
+/// reason and handle.
 const COMPLETION: usize = 4;
 const REASON: usize = 8;
 const HANDLE: usize = 12;
@@ -64,39 +69,40 @@ const HANDLE: usize = 12;
 #[derive(Debug, Default)]
 struct State {
     fault: Option<Fault>,
-    /// What goes wrong after that, counted from there.
+    /// The fault to arm after `fault` has fired. Counting restarts at that point.
     then: Option<Fault>,
     requests: u32,
     commits: u32,
     from_server: u32,
     done: bool,
     held: Option<Held>,
-    /// Connections that ended with MQDISC in a unit of work with a get in it, which that commits. Ever.
+    /// The number of connections that sent MQDISC, which commits implicitly, with an uncommitted get. Never
+    /// reset.
     disconnected_in_unit: u32,
 }
 
-/// The relay.
+/// A proxy that injects a [`Fault`] into MQ connections.
 #[derive(Debug)]
 pub struct Cuts {
     address: SocketAddr,
     state: Arc<Mutex<State>>,
 }
 
-/// What to do with a request.
+/// The action to take for a request.
 enum Todo {
     Pass,
     Cut,
-    /// Pass it on, and cut instead of the answer.
+    /// Forward the request, and disconnect instead of forwarding the reply.
     Swallow,
     BackOut,
     Deny,
-    /// Keep it until the test says what becomes of it.
+    /// Hold the request until the test releases or drops it.
     Hold,
-    /// Pass it on, and keep the answer.
+    /// Forward the request, and hold the reply.
     HoldAnswer,
 }
 
-/// What is between a client and the queue manager.
+/// One proxied connection between a client and the queue manager.
 #[derive(Debug)]
 struct Connection {
     client: TcpStream,
@@ -104,20 +110,21 @@ struct Connection {
     state: Arc<Mutex<State>>,
     swallow: AtomicBool,
     hold_answer: AtomicBool,
-    /// The client has gone, and the server is not to learn of it.
+    /// Whether to keep the server connection open although the client has disconnected.
     alone: AtomicBool,
     ended: AtomicBool,
-    /// Whether a message was got since the last MQCMIT or MQBACK, and the handle of the first one that was asked for.
+    /// Whether a message was retrieved since the last MQCMIT or MQBACK. `queue` is the handle of the unit's
+    /// first get.
     in_unit: AtomicBool,
     queue: AtomicU32,
     rewrite: Rewrite,
 }
 
-/// How the answer with this type is changed: completion code, reason.
+/// A pending change to a reply: the segment type to match, and the new completion and reason codes.
 type Rewrite = Mutex<Option<(u8, u32, u32)>>;
 
 impl Cuts {
-    /// Listens on a port of its own, and passes on to `target`.
+    /// Listens on an ephemeral port and forwards connections to `target`.
     pub fn start(target: SocketAddr) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let address = listener.local_addr()?;
@@ -133,33 +140,33 @@ impl Cuts {
         Ok(Self { address, state })
     }
 
-    /// Where clients connect.
+    /// Returns the address that clients connect to.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// From now on this goes wrong, once; and then perhaps something else.
+    /// Arms `fault` to fire once. If `then` is given, it is armed after `fault` has fired.
     pub fn arm(&self, fault: Fault, then: Option<Fault>) {
         locked(&self.state).arm(Some(fault), then);
     }
 
-    /// What is held; waits until it is.
+    /// Waits until a segment is held, and returns it.
     #[track_caller]
     pub fn held(&self, within: Duration) -> Held {
         wait::until("something that is held", within, || self.try_held())
     }
 
-    /// What is held, if something is by now.
+    /// Returns the held segment, if there is one.
     pub fn try_held(&self) -> Option<Held> {
         locked(&self.state).held.take()
     }
 
-    /// How many connections have ended with MQDISC in a unit of work that has a get: that would commit it.
+    /// Returns the number of connections that sent MQDISC with an uncommitted get, which MQDISC would commit.
     pub fn disconnected_in_unit(&self) -> u32 {
         locked(&self.state).disconnected_in_unit
     }
 
-    /// Whether all of it has.
+    /// Returns `true` once all armed faults have fired.
     pub fn done(&self) -> bool {
         locked(&self.state).done
     }
@@ -175,7 +182,7 @@ impl State {
         *self = Self { fault, then, held, disconnected_in_unit, ..Self::default() };
     }
 
-    /// Whether this segment of the called end is to be held.
+    /// Counts a segment from the server, and returns whether to hold it.
     fn holds_from_server(&mut self) -> bool {
         self.from_server += 1;
         self.fault.take_if(|fault| *fault == Fault::HoldFromServer(self.from_server)).is_some()
@@ -249,7 +256,7 @@ impl Connection {
                 break;
             }
         }
-        // Else the last answer ends it.
+        // If the server connection is being kept open, the last reply closes it instead.
         if !self.alone.load(Ordering::SeqCst) {
             self.end();
         }
@@ -299,7 +306,7 @@ impl Connection {
         }
     }
 
-    /// Keeps a segment until the test lets it pass; false: the connection is to end.
+    /// Blocks until the test releases the segment. Returns `false` if the connection must be closed instead.
     fn hold(self: &Arc<Self>, segment: &[u8]) -> bool {
         let (pass, passed) = channel();
         locked(&self.state).held = Some(Held::new(self, segment, pass));
@@ -317,12 +324,12 @@ impl Connection {
     }
 }
 
-/// Where the type of a segment is.
+/// Returns the offset of the segment type.
 fn kind_at(segment: &[u8]) -> usize {
     TYPE[usize::from(segment[3] == b'M')]
 }
 
-/// A number of the API header, in the order that the segment announces.
+/// Reads a field of the API header, in the segment's byte order.
 fn number(segment: &[u8], field: usize) -> u32 {
     let wide = usize::from(segment[3] == b'M');
     let at = HEADER[wide] + field;
@@ -337,7 +344,7 @@ fn set_number(segment: &mut [u8], field: usize, value: u32) {
     segment[at..at + 4].copy_from_slice(&if little { value.to_le_bytes() } else { value.to_be_bytes() });
 }
 
-/// The next segment; none at the end, or when it is none.
+/// Reads the next segment. Returns `None` at the end of the stream, or if the length is invalid.
 fn read(stream: &mut TcpStream) -> Option<Vec<u8>> {
     let mut head = [0; 8];
     stream.read_exact(&mut head).ok()?;

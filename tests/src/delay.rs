@@ -1,4 +1,4 @@
-//! A relay through which everything arrives later: a network with latency, for benches.
+//! A TCP proxy that adds network latency, for benchmarks.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -8,16 +8,17 @@ use std::time::{Duration, Instant};
 
 use crate::wait;
 
-/// Bytes passed on at once.
+/// The maximum number of bytes forwarded at a time.
 const CHUNK: usize = 64 * 1024;
 
-/// Listens on a port of its own until the process ends, and passes on to `target`, half of `round_trip` later each way.
+/// Starts a proxy to `target` that adds half of `round_trip` in each direction, and returns its address. It
+/// runs until the process exits.
 pub fn delayed(target: SocketAddr, round_trip: Duration) -> io::Result<SocketAddr> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let address = listener.local_addr()?;
     thread::spawn(move || {
         for client in listener.incoming().flatten() {
-            // A target that refuses ends the connection, as it would without the relay.
+            // If the target refuses the connection, close the client's connection too.
             if let Ok(server) = TcpStream::connect(target) {
                 let _ = pass(&client, &server, round_trip / 2);
             }
@@ -31,7 +32,7 @@ fn pass(client: &TcpStream, server: &TcpStream, delay: Duration) -> io::Result<(
         to.set_nodelay(true)?;
         let (mut from, mut to) = (from.try_clone()?, to.try_clone()?);
         let (sender, receiver) = mpsc::channel::<(Instant, Vec<u8>)>();
-        // What is under way does not hold up what comes behind it.
+        // Read and write on separate threads, so that a delayed chunk does not delay later ones further.
         thread::spawn(move || {
             let mut chunk = vec![0; CHUNK];
             while let Ok(length @ 1..) = from.read(&mut chunk) {

@@ -1,4 +1,5 @@
-//! A device by hand: `device-sim pull` and `push` as processes, with a store of the device's own.
+//! Drives a single device by running `device-sim pull` and `push` as processes, with a persistent device
+//! store.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -9,10 +10,10 @@ use serde_json::Value;
 
 use crate::process::{Finished, Process};
 
-/// More than a device needs, however busy the machine is.
+/// The timeout for a device process, generous enough for a heavily loaded host.
 const END: Duration = Duration::from_secs(90);
 
-/// A device with a store.
+/// A simulated device with a persistent store.
 #[derive(Debug, Clone)]
 pub struct Device {
     program: PathBuf,
@@ -22,7 +23,7 @@ pub struct Device {
 }
 
 impl Device {
-    /// A device whose store and logs are in the folder.
+    /// Creates a device that keeps its store and logs in `folder`.
     pub fn new(program: &str, gateway: impl ToString, name: &str, folder: &Path) -> Self {
         Self {
             program: program.into(),
@@ -32,7 +33,6 @@ impl Device {
         }
     }
 
-    /// Its name.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -44,14 +44,14 @@ impl Device {
         command
     }
 
-    /// Starts pulling.
+    /// Starts `device-sim pull`.
     pub fn start_pull(&self, args: &[&str]) -> Process {
         let mut command = self.command("pull");
         command.args(args);
         Process::start(&format!("pull-{}", self.name), command, &self.folder)
     }
 
-    /// Pulls so many messages, each as `device-sim pull` prints it; fails if there are fewer.
+    /// Pulls `count` messages and returns them as printed by `device-sim pull`. Panics if fewer arrive.
     #[track_caller]
     pub fn pull(&self, count: usize) -> Vec<Value> {
         let messages = self.pull_up_to(count, Duration::from_secs(30));
@@ -59,7 +59,7 @@ impl Device {
         messages
     }
 
-    /// Pulls what comes until it is so many, or the wait is over.
+    /// Pulls messages until `count` have arrived or `wait` has elapsed.
     #[track_caller]
     pub fn pull_up_to(&self, count: usize, wait: Duration) -> Vec<Value> {
         let (count, wait) = (count.to_string(), wait.as_secs().to_string());
@@ -67,7 +67,7 @@ impl Device {
         parse_lines(&ended)
     }
 
-    /// Starts pushing, a message for each line.
+    /// Starts `device-sim push` with one message for each line.
     pub fn start_push(&self, to: &str, lines: &[String], args: &[&str]) -> Process {
         let input = self.folder.join(format!("input-{}", self.name));
         let text: String = lines.iter().map(|line| format!("{line}\n")).collect();

@@ -1,5 +1,7 @@
-//! A small disk of a test's own: ext4 in an image file on a loop device. It can be full; and where the image lies on a
-//! tmpfs that has no room for some of its blocks, it really fails. What is done on it is the test's.
+//! A small private disk for a test: ext4 in an image file on a loop device.
+//!
+//! The disk can be filled up. It can also produce real I/O errors, if the image is on a tmpfs that has no
+//! space for some of its blocks.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{ErrorKind, Write};
@@ -12,29 +14,30 @@ use tempfile::TempDir;
 use crate::tools;
 
 const MIB: u64 = 1 << 20;
-/// Of the file systems that are made here, and of their loop devices' pages.
+/// The block size of the file systems, which is also the page size of their loop devices.
 const BLOCK: u64 = 4096;
 const PROGRAMS: [&str; 5] = ["mkfs.ext4", "dumpe2fs", "filefrag", "mount", "umount"];
 
-/// A mounted file system; unmounted when it is dropped, also in a panic.
+/// A mounted file system. It is unmounted on drop, including during a panic.
 #[derive(Debug)]
 pub struct Disk {
-    /// In the order in which they were mounted.
+    /// The mount points, in mount order.
     mounts: Vec<PathBuf>,
     image: PathBuf,
     folder: TempDir,
 }
 
 impl Disk {
-    /// A sound disk of this size. `None` after a sentence on standard error where nothing may be mounted.
+    /// Creates a healthy disk of `mib` MiB. If mounting is not permitted, reports that on standard error and
+    /// returns `None`.
     pub fn sound(mib: u64) -> Option<Self> {
         let mut disk = Self::prepare("disk.img")?;
         disk.format(mib);
         disk.mount_image().then_some(disk)
     }
 
-    /// A disk that seems to have `mib`, of which only `backed_mib` can be written beside what the file system needs
-    /// for itself: behind that the device fails.
+    /// Creates a thinly provisioned disk of `mib` MiB. Only `backed_mib` MiB, plus the file system's
+    /// metadata, can be written before the device fails.
     pub fn thin(mib: u64, backed_mib: u64) -> Option<Self> {
         let mut disk = Self::prepare("backing/disk.img")?;
         if !disk.mount_backing(mib) {
@@ -46,7 +49,7 @@ impl Disk {
         disk.mount_image().then_some(disk)
     }
 
-    /// A disk whose device is whole, so far: see [`Disk::break_behind`].
+    /// Creates a disk that is healthy until [`Disk::break_behind`] is called.
     pub fn breakable(mib: u64) -> Option<Self> {
         let mut disk = Self::prepare("backing/disk.img")?;
         if !disk.mount_backing(mib) {
@@ -57,18 +60,18 @@ impl Disk {
         disk.mount_image().then_some(disk)
     }
 
-    /// Where the file system is.
+    /// Returns the mount point.
     pub fn path(&self) -> PathBuf {
         self.folder.path().join("disk")
     }
 
-    /// Bytes that can be written.
+    /// Returns the free space in bytes.
     pub fn free(&self) -> u64 {
         let stat = statvfs(self.path()).unwrap();
         stat.f_bavail * stat.f_frsize
     }
 
-    /// Whether the file system has been made read-only, as ext4 does when its own journal fails.
+    /// Returns `true` if the file system was remounted read-only, as ext4 does when its own journal fails.
     pub fn is_read_only(&self) -> bool {
         let mounts = fs::read_to_string("/proc/self/mounts").unwrap();
         let path = self.path();
@@ -76,7 +79,8 @@ impl Disk {
         line.is_some_and(|line| line.split(' ').nth(3).is_some_and(|options| options.starts_with("ro")))
     }
 
-    /// Fills it with a file that has nothing to do with the store, and leaves so many bytes.
+    /// Fills the disk with a file unrelated to the store, leaving `leave` bytes free. Returns the file's
+    /// path.
     pub fn fill(&self, leave: u64) -> PathBuf {
         let path = self.path().join("foreign");
         let file = OpenOptions::new().create(true).append(true).open(&path).unwrap();
@@ -96,10 +100,12 @@ impl Disk {
         path
     }
 
-    /// The device fails from now on where the blocks of this file are, behind `offset`; false if there are none.
-    /// Nothing there may have been written: it would read as zeros.
+    /// Makes writes fail for the blocks of `file` from `offset` on. Returns `false` if there are no such
+    /// blocks.
+    ///
+    /// The blocks must not hold data yet, because they will read as zeros.
     pub fn break_behind(&self, file: &Path, offset: u64) -> bool {
-        // Blocks that are handed out late have no place yet.
+        // Sync first, because blocks under delayed allocation have no physical location yet.
         File::open(file).unwrap().sync_all().unwrap();
         let listed = output(Command::new("filefrag").args(["-e", "-b4096"]).arg(file));
         let image = OpenOptions::new().write(true).open(&self.image).unwrap();
@@ -113,12 +119,12 @@ impl Disk {
                 broken += count;
             }
         }
-        // What is used now is all there is.
+        // Shrink the tmpfs to its current usage, so that the holes cannot be filled again.
         self.resize_backing(self.backed());
         broken > 0
     }
 
-    /// The device is whole again.
+    /// Makes every block of the device writable again.
     pub fn repair(&self) {
         let bytes = fs::metadata(&self.image).unwrap().len();
         self.resize_backing(bytes + MIB);
@@ -136,7 +142,8 @@ impl Disk {
         file.set_len(mib * MIB).unwrap();
         drop(file);
         let mut command = Command::new("mkfs.ext4");
-        // Nothing is kept for root, who runs these tests; all that the file system needs for itself is there at once.
+        // Reserve no blocks for root, because the tests run as root. Initialise all metadata now instead of
+        // lazily.
         command.args(["-q", "-F", "-b", "4096", "-m", "0", "-N", "4096", "-J", "size=4", "-E"]);
         command.arg("nodiscard,lazy_itable_init=0,lazy_journal_init=0").arg(&self.image);
         output(&mut command);
@@ -171,7 +178,7 @@ impl Disk {
         refused.is_none()
     }
 
-    /// Bytes of the image that are there.
+    /// Returns the number of bytes of the image that are allocated on the tmpfs.
     fn backed(&self) -> u64 {
         let stat = statvfs(self.folder.path().join("backing")).unwrap();
         (stat.f_blocks - stat.f_bfree) * stat.f_frsize
@@ -182,7 +189,7 @@ impl Disk {
         output(Command::new("mount").args(["-o", &size]).arg(self.folder.path().join("backing")));
     }
 
-    /// Gives room to all that the file system has written, or means to write again, for itself.
+    /// Allocates backing storage for every block that the file system uses for metadata.
     fn back_metadata(&self) {
         let listed = output(Command::new("dumpe2fs").arg(&self.image));
         let mut from = 0;
@@ -205,7 +212,7 @@ impl Drop for Disk {
                 let output = Command::new("umount").args(args).arg(&path).output();
                 output.is_ok_and(|output| output.status.success())
             };
-            // Whatever still has a file open there keeps it only as long as it has.
+            // If a process still has a file open, a lazy unmount completes when that file is closed.
             if !unmount(&[]) && !unmount(&["--lazy"]) {
                 eprintln!("{} stays mounted", path.display());
             }
@@ -222,14 +229,15 @@ fn skipped(why: &str) {
     }
 }
 
-/// A piece of a file and where it is on the device, in blocks.
+/// A contiguous part of a file and its location on the device, in blocks.
 struct Extent {
     logical: u64,
     physical: u64,
     count: u64,
 }
 
-/// A line of `filefrag -e`: number, logical first..last, physical first..last, length and more.
+/// Parses a line of `filefrag -e`: number, logical first..last, physical first..last, length, and further
+/// columns.
 fn extent(line: &str) -> Option<Extent> {
     let mut parts = line.split(':').map(str::trim);
     parts.next()?.parse::<u32>().ok()?;
@@ -238,7 +246,7 @@ fn extent(line: &str) -> Option<Extent> {
     Some(Extent { logical, physical, count: parts.next()?.parse().ok()? })
 }
 
-/// Gives blocks to what has none, and changes nothing.
+/// Allocates blocks for the holes in `range`, without changing the file's contents.
 fn fill_holes(file: &Path, range: std::ops::Range<u64>) {
     let file = OpenOptions::new().write(true).open(file).unwrap();
     if !range.is_empty() {
@@ -246,7 +254,7 @@ fn fill_holes(file: &Path, range: std::ops::Range<u64>) {
     }
 }
 
-/// What a program prints that must succeed.
+/// Runs a command that must succeed, and returns its standard output.
 #[track_caller]
 fn output(command: &mut Command) -> String {
     let output = command.output().unwrap_or_else(|error| panic!("cannot run {command:?}: {error}"));

@@ -1,4 +1,4 @@
-//! Exits of channels that the program under test has beside the shipped ones, written as a user would write them.
+//! Channel exits that the test binary adds to the built-in ones. They are written as a user would write them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use mqe_exits::channel::{
 use mqe_exits::{ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit, async_trait};
 use mqe_gateway::GatewayBuilder;
 
-/// Adds all of them.
+/// Registers all test exits.
 pub fn register(gateway: GatewayBuilder) -> GatewayBuilder {
     gateway
         .channel_exit(
@@ -30,7 +30,8 @@ pub fn register(gateway: GatewayBuilder) -> GatewayBuilder {
         .exit("when-told", |_| Ok(Arc::new(WhenTold)))
 }
 
-/// The called end asks for the word of its data, and lets in as `app` who knows it.
+/// A security exit. The responder asks for the password given as the exit's data, and accepts a caller that
+/// knows it as user `app`.
 struct Watchword(Bytes);
 
 impl ChannelExit for Watchword {}
@@ -59,7 +60,7 @@ impl SecurityExit for Watchword {
     }
 }
 
-/// Changes every byte that an exit may change; twice is as never.
+/// A segment exit that XORs every byte that an exit may change. Applying it twice restores the segment.
 struct Scramble;
 
 impl ChannelExit for Scramble {}
@@ -89,7 +90,7 @@ struct Idle;
 impl ChannelExit for Idle {}
 impl SegmentExit for Idle {}
 
-/// So many tries, whatever the reason.
+/// A retry exit that retries a fixed number of times, whatever the reason code.
 struct Tries(u32);
 
 impl ChannelExit for Tries {}
@@ -105,7 +106,7 @@ impl RetryExit for Tries {
     }
 }
 
-/// The name of the channel says what becomes of it.
+/// An auto-definition exit whose behaviour is selected by the channel name.
 struct ByName;
 
 impl ChannelExit for ByName {}
@@ -127,7 +128,7 @@ impl AutoDefinitionExit for ByName {
     }
 }
 
-/// Does what the data of a message says, and nothing to all others.
+/// A receive exit that executes the command in a message's payload, and passes all other messages unchanged.
 struct WhenTold;
 
 #[async_trait]

@@ -1,4 +1,5 @@
-//! A device as its frames: one after the other, as a test writes them down. What a device must remember the test remembers.
+//! A frame-level device client. A test sends each frame explicitly, and keeps any state that a real device
+//! would store.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -8,10 +9,10 @@ use bytes::Bytes;
 use mqe::frame::{Decoded, FRAME_BYTES_MAX, Frame, Hello, Put, PutOutcome, Splitter, Welcome};
 use mqe::{DeviceMessage, Incarnation, RequestId, Sequence, SessionId, Uid};
 
-/// An answer comes within this.
+/// The timeout for a response.
 const TIME: Duration = Duration::from_secs(30);
 
-/// A connection that has said HELLO and RESUME.
+/// A device connection to the gateway. Unless created by `open`, it has completed HELLO and RESUME.
 #[derive(Debug)]
 pub struct Frames {
     stream: TcpStream,
@@ -22,7 +23,8 @@ pub struct Frames {
 }
 
 impl Frames {
-    /// Connects a device whose store is of this incarnation and has last resumed in this session; both 0: it is new.
+    /// Connects a device with the given store incarnation and last resumed session. Both are 0 for a new
+    /// device.
     #[track_caller]
     pub fn connect(
         gateway: SocketAddr,
@@ -37,7 +39,7 @@ impl Frames {
         )
     }
 
-    /// A connection that has said nothing.
+    /// Opens the socket without sending anything.
     #[track_caller]
     pub fn open(gateway: SocketAddr) -> Self {
         let stream = TcpStream::connect(gateway).unwrap();
@@ -51,7 +53,7 @@ impl Frames {
         }
     }
 
-    /// What the same device says next time.
+    /// Returns the HELLO that this device would send on its next connection.
     pub fn hello(&self, name: &str) -> Hello {
         Hello {
             incarnation: self.incarnation,
@@ -60,12 +62,12 @@ impl Frames {
         }
     }
 
-    /// Its socket, for what is no frame.
+    /// Returns the socket, for sending raw bytes.
     pub fn into_stream(self) -> TcpStream {
         self.stream
     }
 
-    /// GET until so many messages have come; none is confirmed.
+    /// Sends GETs until `count` messages have arrived. Does not confirm them.
     #[track_caller]
     pub fn get(&mut self, count: usize) -> Vec<(Uid, Bytes)> {
         let mut got = Vec::new();
@@ -79,7 +81,7 @@ impl Frames {
         got
     }
 
-    /// Connects a device that has stored these.
+    /// Connects a device, and reports the messages in `stored` in its RESUME.
     #[track_caller]
     pub fn resume(gateway: SocketAddr, hello: Hello, stored: Vec<Uid>) -> Self {
         let mut frames = Self::open(gateway);
@@ -93,20 +95,19 @@ impl Frames {
         frames
     }
 
-    /// The same device again, by a new connection.
+    /// Opens a new connection for the same device.
     #[track_caller]
     pub fn again(&self, gateway: SocketAddr, name: &str) -> Self {
         Self::connect(gateway, name, self.incarnation, self.session)
     }
 
-    /// Sends a frame.
     #[track_caller]
     pub fn send(&mut self, frame: &Frame) {
         self.request += 1;
         self.stream.write_all(&frame.to_bytes(RequestId(self.request))).unwrap();
     }
 
-    /// The next frame; fails when none comes.
+    /// Receives the next frame other than WAKE or PONG. Panics on timeout.
     #[track_caller]
     pub fn receive(&mut self) -> Frame {
         let mut buffer = [0; 4096];
@@ -124,7 +125,7 @@ impl Frames {
         }
     }
 
-    /// PUT to a queue at the gateway's default; what became of it.
+    /// Sends a PUT for a queue on the gateway's default queue manager, and returns the outcome.
     #[track_caller]
     pub fn put(&mut self, sequence: u64, message: &DeviceMessage) -> PutOutcome {
         match self.put_frame(sequence, message) {
@@ -133,7 +134,7 @@ impl Frames {
         }
     }
 
-    /// The same; whatever frame it is answered with.
+    /// Like `put`, but returns the response frame, whatever its type.
     #[track_caller]
     pub fn put_frame(&mut self, sequence: u64, message: &DeviceMessage) -> Frame {
         self.send(&Frame::Put(Put {

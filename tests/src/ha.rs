@@ -12,7 +12,7 @@ use crate::process::{self, Finished, Process};
 use crate::service::Service;
 use crate::wait;
 
-/// The lease, unless the configuration has its own.
+/// The lease duration, unless the test's configuration sets one.
 pub const LEASE_MS: i64 = 3_000;
 const PATIENCE: Duration = Duration::from_secs(90);
 
@@ -21,20 +21,21 @@ pub fn example(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../gateway/examples/ha").join(name)
 }
 
-/// What a node last announced on standard output.
+/// The role that a node last announced on standard output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// It is not running.
+    /// The node is not running.
     Down,
-    /// It has announced nothing yet.
+    /// The node has not announced a role yet.
     Starting,
-    /// It follows the database.
+    /// The node follows the database.
     Standby,
-    /// It serves.
+    /// The node serves clients.
     Active,
 }
 
-/// A [`Service`] with an `[ha]` section. Start it with [`Node::start`], which does not expect it to become ready.
+/// A [`Service`] with an `[ha]` section. Start it with [`Node::start`], which does not expect it to become
+/// ready.
 #[derive(Debug)]
 pub struct Node {
     service: Service,
@@ -52,7 +53,7 @@ impl Node {
         Self::at(service, (&cluster.connection(), replication), name, config)
     }
 
-    /// The same for any database, given its connection string and the value of `replication`.
+    /// Like `new`, but for any database, given its connection string and the value of `replication`.
     pub fn at(service: Service, (connection, replication): (&str, &str), name: &str, config: &str) -> Self {
         let password = service.folder().join("db.password");
         std::fs::write(&password, postgres::PASSWORD).unwrap();
@@ -78,19 +79,19 @@ impl Node {
         }
     }
 
-    /// Its `[ha] node`.
+    /// Returns the value of `[ha] node`.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Starts it, on the same ports as before, without waiting.
+    /// Starts the node on its previous ports, without waiting.
     #[track_caller]
     pub fn start(&mut self) {
         self.service.launch();
         (self.role, self.is_frozen) = (Role::Starting, false);
     }
 
-    /// Its role now. A frozen node keeps the role that it had.
+    /// Returns the current role. A frozen node keeps its last role.
     pub fn role(&mut self) -> Role {
         if !self.service.is_running() {
             return Role::Down;
@@ -105,7 +106,7 @@ impl Node {
         self.role
     }
 
-    /// Waits until it has this role.
+    /// Waits until the node has `role`.
     #[track_caller]
     pub fn wait_until(&mut self, role: Role) {
         wait::until(&format!("node {} is {role:?}", self.name), PATIENCE, || {
@@ -115,7 +116,7 @@ impl Node {
         });
     }
 
-    /// Kills it and deletes its data directory.
+    /// Kills the node and deletes its data directory.
     #[track_caller]
     pub fn destroy(&mut self) {
         self.service.kill();
@@ -124,26 +125,27 @@ impl Node {
         }
     }
 
-    /// Suspends it (SIGSTOP). Its ports still accept connections.
+    /// Suspends the node with SIGSTOP. Its ports still accept connections.
     pub fn freeze(&mut self) {
         self.service.process().freeze();
         self.is_frozen = true;
     }
 
-    /// Lets it continue. It counts as active until it has noticed a takeover, so wait for [`Role::Standby`].
+    /// Resumes a frozen node. It counts as active until it has noticed a takeover, so wait for
+    /// [`Role::Standby`].
     pub fn resume(&mut self) {
         self.service.process().resume();
         self.is_frozen = false;
     }
 
-    /// The command `mqe-gateway ha ARGS` with this node's configuration.
+    /// Builds the command `mqe-gateway ha ARGS` with this node's configuration.
     pub fn ha_command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(self.program());
         command.current_dir(self.folder()).arg("ha").args(args).arg("--config").arg(self.config_file());
         command
     }
 
-    /// Runs that command to its end.
+    /// Runs `mqe-gateway ha ARGS` to completion.
     #[track_caller]
     pub fn ha(&self, args: &[&str]) -> Finished {
         Process::run("ha", self.ha_command(args), process::folder().path(), PATIENCE)
@@ -189,23 +191,23 @@ impl Nodes {
         Self(nodes)
     }
 
-    /// Returns an active node that is not frozen, if there is one now.
+    /// Returns the index of an active node that is not frozen, if there is one.
     pub fn active_now(&mut self) -> Option<usize> {
         self.0.iter_mut().position(|node| node.role() == Role::Active && !node.is_frozen)
     }
 
-    /// Waits for such a node.
+    /// Waits for an active node that is not frozen, and returns its index.
     #[track_caller]
     pub fn active(&mut self) -> usize {
         wait::until("an active node", PATIENCE, || self.active_now())
     }
 
-    /// The MQ listeners of all nodes, as a CONNAME.
+    /// Returns the MQ listeners of all nodes as a CONNAME.
     pub fn conname(&self) -> String {
         self.list(|node| format!("127.0.0.1({})", node.mq().port()))
     }
 
-    /// A value of each node, separated by commas: `nodes.list(Service::devices)`.
+    /// Returns one value for each node, separated by commas, as in `nodes.list(Service::devices)`.
     pub fn list<T: ToString>(&self, of: impl Fn(&Service) -> T) -> String {
         self.0.iter().map(|node| of(node).to_string()).collect::<Vec<_>>().join(",")
     }

@@ -1,4 +1,4 @@
-//! The programs of `interop/java` with IBM's own MQ classes, as a Maven repository has them.
+//! Compiles and runs the programs in `interop/java` against IBM's MQ classes from the local Maven repository.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -7,14 +7,14 @@ use std::time::Duration;
 use crate::process::{Finished, Process};
 use crate::tools;
 
-/// The version of IBM's clients that the wire protocol was watched with.
+/// The version of IBM's clients that the wire protocol was recorded with.
 const VERSION: &str = "9.4.1.0";
-/// Compiling the programs.
+/// The timeout for compiling the programs.
 const COMPILE: Duration = Duration::from_secs(120);
-/// JVM options for short programs, whose time goes into starting up and not into running.
+/// JVM options that reduce startup time, which dominates short programs.
 pub const QUICK_START: [&str; 3] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData"];
 
-/// Compiled programs, ready to be run.
+/// A set of compiled Java programs.
 #[derive(Debug, Clone)]
 pub struct Java {
     java: PathBuf,
@@ -22,13 +22,14 @@ pub struct Java {
 }
 
 impl Java {
-    /// Compiles the programs into a folder; `None` after a sentence if Java or the classes are missing.
+    /// Compiles the programs into `folder`. Reports a skip and returns `None` if Java or IBM's classes are
+    /// missing.
     pub fn prepare(folder: &Path) -> Option<Self> {
         let jars = client_jars("com.ibm.mq.allclient", "javax/jms")?;
         Self::compile(folder, &interop().join("java"), &jars, &["-nowarn"])
     }
 
-    /// Compiles the sources of a folder into `folder/classes`.
+    /// Compiles the Java files in `sources` into `folder/classes`.
     pub(crate) fn compile(folder: &Path, sources: &Path, jars: &[PathBuf], options: &[&str]) -> Option<Self> {
         let (java, javac) = (tools::program("java")?, tools::program("javac")?);
         let classes = folder.join("classes");
@@ -44,12 +45,12 @@ impl Java {
         Some(Self { java, class_path })
     }
 
-    /// Starts a program in a folder, where IBM's classes may also leave their own log.
+    /// Starts a program in `folder`, where IBM's classes may also write their own log.
     pub fn start(&self, program: &str, args: &[String], folder: &Path) -> Process {
         self.start_with(&[""; 0], program, args, folder)
     }
 
-    /// Starts a program with these further options of the JVM.
+    /// Starts a program with additional JVM options.
     pub fn start_with(
         &self,
         options: &[impl AsRef<str>],
@@ -61,7 +62,7 @@ impl Java {
         self.start_measured(&options, program, args, folder)
     }
 
-    /// Starts a program whose speed is measured, with only these options of the JVM.
+    /// Starts a program with only the given JVM options, for measuring its speed.
     pub fn start_measured(
         &self,
         options: &[impl AsRef<std::ffi::OsStr>],
@@ -75,25 +76,26 @@ impl Java {
         Process::start(program, command, folder)
     }
 
-    /// Runs a program whose speed is measured, as Java runs it by default.
+    /// Runs a program with the JVM's default options, for measuring its speed.
     #[track_caller]
     pub fn run_fast(&self, program: &str, args: &[String], folder: &Path, within: Duration) -> Finished {
         self.start_measured(&[""; 0], program, args, folder).wait(within)
     }
 
-    /// Runs a program to its end.
+    /// Runs a program to completion.
     #[track_caller]
     pub fn run(&self, program: &str, args: &[String], folder: &Path, within: Duration) -> Finished {
         self.start(program, args, folder).wait(within)
     }
 }
 
-/// The folder of the programs in other languages.
+/// Returns the directory of the interoperability programs.
 pub(crate) fn interop() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("interop")
 }
 
-/// Returns one of IBM's clients and what it needs from the local Maven repository, or `None` after a message.
+/// Returns the jars of one of IBM's clients and its dependencies from the local Maven repository. Reports a
+/// skip and returns `None` if they are missing.
 pub(crate) fn client_jars(artifact: &str, api: &str) -> Option<Vec<PathBuf>> {
     let home = std::env::var_os("HOME").map(PathBuf::from).unwrap_or_default();
     let jars = |folder: &str| files(&home.join(".m2/repository").join(folder), "jar");
@@ -107,7 +109,7 @@ pub(crate) fn client_jars(artifact: &str, api: &str) -> Option<Vec<PathBuf>> {
     Some([client, jars(api), jars("org/bouncycastle"), jars("org/json/json")].concat())
 }
 
-/// All files with an extension, in folders below too.
+/// Lists the files with `extension` under `folder`, recursively.
 fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {

@@ -1,4 +1,5 @@
-//! Compiles the JMS programs of `interop` for either of IBM's JMS clients, and starts a gateway with their queues.
+//! Compiles the JMS programs of `interop` for either of IBM's JMS clients, and starts a gateway with their
+//! queues.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -10,9 +11,9 @@ use crate::process::Process;
 use crate::service::Service;
 use crate::tools;
 
-/// Queues named `DEV.JMS.n`; each check takes new ones.
+/// The number of queues named `DEV.JMS.n`. Each check uses fresh ones.
 const QUEUES: usize = 250;
-/// Maven may have to download first.
+/// The timeout for Maven, which may have to download dependencies first.
 const MAVEN: Duration = Duration::from_secs(900);
 
 /// One of IBM's two JMS clients.
@@ -25,8 +26,8 @@ pub enum Api {
 }
 
 impl Api {
-    /// Compiles these folders of `interop` into `folder`, with further jars. Warnings are errors. Returns `None` after a message if
-    /// Java or the client is missing.
+    /// Compiles the `sources` directories of `interop` into `folder`, with additional `jars`. Warnings are
+    /// errors. Reports a skip and returns `None` if Java or the client is missing.
     pub fn compile(self, folder: &Path, sources: &[&str], mut jars: Vec<PathBuf>) -> Option<Java> {
         let (client, renamed): (_, &[_]) = match self {
             Self::Javax => (java::client_jars("com.ibm.mq.allclient", "javax/jms")?, &[]),
@@ -40,7 +41,7 @@ impl Api {
             ),
         };
         jars.extend(client);
-        // Resources are copied too, so the sources lie on the class path.
+        // Copy the sources into the class path, so that their resource files are found there too.
         let copies = folder.join("classes");
         std::fs::create_dir_all(&copies).unwrap();
         for file in sources.iter().flat_map(|name| std::fs::read_dir(java::interop().join(name)).unwrap()) {
@@ -49,12 +50,12 @@ impl Api {
             let text = renamed.iter().fold(text, |text, (from, to)| text.replace(from, to));
             std::fs::write(copies.join(file.file_name()), text).unwrap();
         }
-        // The excluded warnings are about the jars of others.
+        // The excluded warnings concern third-party jars.
         Java::compile(folder, &copies, &jars, &["-Xlint:all,-path,-classfile,-processing", "-Werror"])
     }
 }
 
-/// Starts a gateway with this configuration and the queues of the checks.
+/// Starts a gateway with `config` and the queues that the JMS checks use.
 pub fn service(program: &str, config: &str) -> Service {
     let service = Service::prepare(program).with_config(config);
     let (file, mut script) = (service.folder().join("queues.mqsc"), String::new());
@@ -66,7 +67,7 @@ pub fn service(program: &str, config: &str) -> Service {
     service
 }
 
-/// Runs Maven on a project. Returns `None` after a message if Maven is missing.
+/// Runs Maven on a project. Reports a skip and returns `None` if Maven is missing.
 #[track_caller]
 pub fn maven(project: &Path, args: &[&str], log_folder: &Path) -> Option<()> {
     let mut command = Command::new(tools::program("mvn")?);

@@ -1,22 +1,23 @@
-//! What applications were told of their messages, and what arrived: the account in the end must be exact.
+//! Records the outcome of every put and every message received, and checks at the end that delivery was
+//! exactly once and in order.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// What an application knows of a message that it put.
+/// The outcome of a put, as seen by the application.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Put {
-    /// It is durable on its device, which may still have to bring it: it must come once.
+    /// The message is durable on its device, which may not have sent it yet. It must arrive exactly once.
     Kept,
-    /// It was acknowledged: it must come once.
+    /// The put was acknowledged. The message must arrive exactly once.
     Taken,
-    /// It was refused, or backed out: it must not come.
+    /// The put was refused or backed out. The message must not arrive.
     Refused,
-    /// The connection broke before the answer: it may come, with all others of its unit of work, or not.
+    /// The connection broke before the response. Either all messages of the unit of work arrive, or none do.
     Doubtful,
 }
 
-/// A ledger; the applications of a test share it.
+/// The record of puts and gets, shared by all applications in a test.
 #[derive(Debug, Default)]
 pub struct Ledger {
     books: Mutex<Books>,
@@ -26,7 +27,7 @@ pub struct Ledger {
 struct Books {
     entries: BTreeMap<String, Entry>,
     units: u64,
-    /// The newest number of each sequence that came.
+    /// The highest number received in each sequence.
     newest: BTreeMap<String, u64>,
     wrong: Vec<String>,
 }
@@ -35,20 +36,20 @@ struct Books {
 struct Entry {
     put: Option<(Put, u64)>,
     got: u32,
-    /// Got in a unit of work of which nobody knows whether it was committed.
+    /// The number of times the message was retrieved in a unit of work whose outcome is unknown.
     perhaps: u32,
-    /// Whether a getter has begun to commit it.
+    /// Whether a getter has started to commit the message.
     is_committing: bool,
 }
 
-/// The message of a sequence with this number and size, and its name.
+/// Returns the name and body of message `number` of `sequence`, padded to `size` bytes.
 pub fn message(sequence: &str, number: u64, size: usize) -> (String, Vec<u8>) {
     let name = format!("{sequence}/{number}/{size}");
     let bytes = body(&name, size);
     (name, bytes)
 }
 
-/// The name, and filling that differs from message to message.
+/// Builds a body from the name, followed by padding that differs for each message.
 fn body(name: &str, size: usize) -> Vec<u8> {
     let mut bytes = format!("{name} ").into_bytes();
     let mut state = name.bytes().fold(1_u64, |state, byte| state.wrapping_mul(31) + u64::from(byte));
@@ -60,7 +61,7 @@ fn body(name: &str, size: usize) -> Vec<u8> {
 }
 
 impl Ledger {
-    /// The messages of one unit of work.
+    /// Records the outcome of the puts in one unit of work.
     pub fn put(&self, names: &[String], put: Put) {
         let mut books = self.books();
         books.units += 1;
@@ -70,7 +71,7 @@ impl Ledger {
         }
     }
 
-    /// A message came, and will not come again.
+    /// Records a committed get. The message must not arrive again.
     pub fn got(&self, bytes: &[u8]) {
         let mut books = self.books();
         let Some(name) = books.name(bytes) else { return };
@@ -85,7 +86,7 @@ impl Ledger {
         books.entries.entry(name).or_default().got += 1;
     }
 
-    /// A message came, and may or may not come again.
+    /// Records a get whose outcome is unknown. The message may arrive again.
     pub fn perhaps_got(&self, bytes: &[u8]) {
         let mut books = self.books();
         if let Some(name) = books.name(bytes) {
@@ -93,7 +94,8 @@ impl Ledger {
         }
     }
 
-    /// Records that a getter is about to commit a message, so the store may delete it before the getter learns of that.
+    /// Records that a getter is about to commit a message, so the store may delete it before the getter
+    /// learns of that.
     pub fn committing(&self, bytes: &[u8]) {
         let mut books = self.books();
         if let Some(name) = books.name(bytes) {
@@ -101,17 +103,17 @@ impl Ledger {
         }
     }
 
-    /// Messages that must come and have not.
+    /// Returns the number of messages that must arrive but have not.
     pub fn missing(&self) -> usize {
         self.books().entries.values().filter(|entry| entry.is_missing()).count()
     }
 
-    /// Messages that came.
+    /// Returns the number of messages that have arrived.
     pub fn arrived(&self) -> usize {
         self.books().entries.values().filter(|entry| entry.got > 0).count()
     }
 
-    /// Messages of which this is known.
+    /// Returns the number of messages whose put had the given outcome.
     pub fn count(&self, put: Put) -> usize {
         self.books().entries.values().filter(|entry| entry.put.is_some_and(|known| known.0 == put)).count()
     }
@@ -126,8 +128,8 @@ impl Ledger {
         missing.map(|(name, _)| name.clone()).collect()
     }
 
-    /// What a store should hold, according to a ledger that this one is not part of: `must` come, all others that
-    /// were put and not refused may. Nothing may come twice.
+    /// Creates a ledger for checking the contents of a store. The messages in `must` are required. Every
+    /// other message in `others` is optional, unless it was refused. No message may arrive twice.
     #[must_use]
     pub fn expecting(must: &[String], others: &Ledger) -> Self {
         let ledger = Self::default();
@@ -142,7 +144,8 @@ impl Ledger {
         ledger
     }
 
-    /// Fails if anything was lost, doubled, changed, torn from its unit of work or out of order.
+    /// Panics if a message was lost, duplicated, corrupted or reordered, or if only part of a unit of work
+    /// arrived.
     #[track_caller]
     pub fn assert_exact(&self) {
         let books = self.books();
@@ -187,7 +190,8 @@ impl Entry {
 }
 
 impl Books {
-    /// The name of a message that is as it was made.
+    /// Returns the name of an intact message. Records an error and returns `None` if the message is
+    /// corrupted.
     fn name(&mut self, bytes: &[u8]) -> Option<String> {
         let name = bytes.split(|byte| *byte == b' ').next().and_then(|name| std::str::from_utf8(name).ok());
         let size = name.and_then(|name| name.rsplit('/').next()?.parse().ok());
@@ -212,7 +216,8 @@ fn parts(name: &str) -> (&str, u64) {
 mod tests {
     use super::*;
 
-    /// What a ledger says of one unit of two messages.
+    /// Puts one unit of two messages with outcome `put`, receives the messages numbered in `come`, and checks
+    /// the ledger's verdict.
     fn check(put: Put, come: &[u64], expected: bool) {
         let ledger = Ledger::default();
         let made = [1, 2].map(|number| message("s", number, 100));

@@ -1,10 +1,11 @@
-//! End-to-end, crash, interoperability and tidy tests; benches that need several parts. The library holds what the
-//! tests share; what is tested is in `tests/`.
+//! Support code for the end-to-end, crash, interoperability and tidy tests, and for benchmarks that span
+//! several crates. The tests themselves are in `tests/`.
 //!
-//! By default the tests are short enough for `cargo test --workspace`; with `MQE_TESTS=full` they run the numbers that
-//! a release is judged by. `MQE_SEED=N` repeats a run that printed `seed N`; with `MQE_KEEP` a failed one leaves its folder.
+//! By default the tests are short enough for `cargo test --workspace`. With `MQE_TESTS=full` they run the
+//! full counts that a release must pass. `MQE_SEED=N` repeats a run that printed `seed N`. With `MQE_KEEP`, a
+//! failed test keeps its directory.
 
-// What tests share fails as loudly as they do themselves.
+// Test helpers panic on failure, as the tests do.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "helpers of tests fail loudly")]
 
 pub mod console;

@@ -1,4 +1,4 @@
-//! Queue managers that are linked by message channels.
+//! Helpers for queue managers that are linked by message channels.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -9,22 +9,22 @@ use crate::mq::Mq;
 use crate::service::Service;
 use crate::wait;
 
-/// Something between queue managers happens within this.
+/// The timeout for an operation between queue managers.
 const TIME: Duration = Duration::from_secs(60);
 
-/// A queue manager of this name; not started yet.
+/// Prepares a queue manager called `name`, without starting it.
 pub fn queue_manager(program: &str, name: &'static str) -> Service {
     let config = format!("[queue_manager]\nname = \"{name}\"\n[store]\nsegment_bytes = 1048576\n");
     Service::prepare(program).named(name, "GATE1").with_config(&config)
 }
 
-/// An application that may do everything.
+/// Connects an application with administrator permissions.
 #[track_caller]
 pub fn app(service: &Service) -> Mq {
     wait::until("a connection", TIME, || Mq::connect(&service.connect_options("DEV.ADMIN.SVRCONN")).ok())
 }
 
-/// So many messages of a queue, in the order in which they come.
+/// Gets `count` messages from a queue, and returns their texts in arrival order.
 #[track_caller]
 pub fn texts(app: &mut Mq, queue: &str, count: usize) -> Vec<String> {
     let handle = app.open(queue, "", OpenOptions::INPUT_SHARED).unwrap();
@@ -34,13 +34,13 @@ pub fn texts(app: &mut Mq, queue: &str, count: usize) -> Vec<String> {
     all
 }
 
-/// Waits until the log has this.
+/// Waits until the service's log contains `text`.
 #[track_caller]
 pub fn wait_for_log(service: &Service, text: &str) {
     wait::until(text, TIME, || service.log().contains(text).then_some(()));
 }
 
-/// QM.ONE with a sender to a receiver at QM.TWO.
+/// Two queue managers, with a sender channel from QM.ONE to a receiver channel on QM.TWO.
 #[derive(Debug)]
 pub struct Pair {
     /// The sending end.
@@ -50,10 +50,10 @@ pub struct Pair {
 }
 
 impl Pair {
-    /// Their channel.
+    /// The channel between the two queue managers.
     pub const CHANNEL: Channel = Channel { name: "ONE.TWO", kind: Kind::SenderReceiver };
 
-    /// Both run, and the channel is defined.
+    /// Starts both queue managers and defines the channel.
     pub fn new(program: &str) -> Self {
         let [mut one, mut two] = ["QM.ONE", "QM.TWO"].map(|name| queue_manager(program, name));
         one.restart();
@@ -62,7 +62,7 @@ impl Pair {
         Self { one, two }
     }
 
-    /// Starts the channel anew, with these attributes changed at its ends.
+    /// Restarts the channel after altering the given attributes at each end.
     #[track_caller]
     pub fn run_with(&self, sender: &str, receiver: &str) {
         self.halt();
@@ -77,50 +77,50 @@ impl Pair {
         Self::CHANNEL.wait_until(&self.one, "INACTIVE");
     }
 
-    /// Puts a persistent message for a queue of QM.TWO.
+    /// Puts a persistent message on QM.ONE, addressed to `queue` on QM.TWO.
     #[track_caller]
     pub fn send(&self, queue: &str, text: &str) {
         app(&self.one).put_one(queue, "QM.TWO", text.to_owned()).unwrap();
     }
 
-    /// The next messages on a queue of QM.TWO are these.
+    /// Asserts that the next messages on `queue` of QM.TWO are `expected`.
     #[track_caller]
     pub fn expect(&self, queue: &str, expected: &[&str]) {
         assert_eq!(texts(&mut app(&self.two), queue, expected.len()), expected);
     }
 }
 
-/// What a kind of channel needs at each end.
+/// The channel types at the two ends of a channel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// SDR to RCVR: the sending end calls.
+    /// SDR to RCVR: the sending end connects.
     SenderReceiver,
-    /// SVR to RCVR: the same.
+    /// SVR to RCVR: the sending end connects.
     ServerReceiver,
-    /// SVR to RQSTR: the receiving end calls.
+    /// SVR to RQSTR: the receiving end connects.
     ServerRequester,
-    /// SDR to RQSTR: the receiving end calls, and is called back.
+    /// SDR to RQSTR: the receiving end connects, and the sending end calls back.
     SenderRequester,
 }
 
 impl Kind {
-    /// Whether the receiving end starts it.
+    /// Returns `true` if the receiving end starts the channel.
     pub fn is_requested(self) -> bool {
         matches!(self, Self::ServerRequester | Self::SenderRequester)
     }
 }
 
-/// A channel from one queue manager to another: its name, and who is to start it.
+/// A message channel from one queue manager to another.
 #[derive(Debug, Clone, Copy)]
 pub struct Channel {
-    /// Its name.
+    /// The channel name.
     pub name: &'static str,
-    /// What it is.
+    /// The channel types at its ends.
     pub kind: Kind,
 }
 
 impl Channel {
-    /// One of each kind.
+    /// One channel of each kind.
     pub const ALL: [Self; 4] = [
         Self { name: "SDR.RCVR", kind: Kind::SenderReceiver },
         Self { name: "SVR.RCVR", kind: Kind::ServerReceiver },
@@ -128,7 +128,8 @@ impl Channel {
         Self { name: "SDR.RQSTR", kind: Kind::SenderRequester },
     ];
 
-    /// Defines both ends and the transmission queue. Each end reaches the other at the address that stands beside it.
+    /// Defines both ends and the transmission queue. Each service is paired with the address at which the
+    /// other end reaches it.
     #[track_caller]
     pub fn define(
         self,
@@ -138,7 +139,7 @@ impl Channel {
     ) {
         let Self { name, kind } = self;
         let target = receiving.names().0;
-        // Nobody answers at the first of the two.
+        // Nothing listens at the first address in the list.
         let calls = |address: SocketAddr| format!("CONNAME('127.0.0.1(9),127.0.0.1({})')", address.port());
         let (sends, receives) = match kind {
             Kind::SenderReceiver => (format!("SDR) {}", calls(to_receiving)), "RCVR)".to_owned()),
@@ -166,14 +167,14 @@ impl Channel {
         }
     }
 
-    /// Starts it at the end that starts it. One that runs already is left alone.
+    /// Starts the channel at its initiating end. Does nothing if it is already running.
     #[track_caller]
     pub fn start(self, sending: &Service, receiving: &Service) {
         let starts = if self.kind.is_requested() { receiving } else { sending };
         starts.mqsc(&format!("START CHANNEL({}) IGNSTATE(YES)", self.name));
     }
 
-    /// Waits until the sending end says that it is in this state.
+    /// Waits until the sending end reports the channel status `state`.
     #[track_caller]
     pub fn wait_until(self, sending: &Service, state: &str) {
         let command = format!("DISPLAY CHSTATUS({})", self.name);

@@ -1,4 +1,4 @@
-//! An MQ application as a test writes it down: one call after the other, on mq-client.
+//! A blocking MQ client for tests, built on mq-client.
 
 use std::time::Duration;
 
@@ -10,23 +10,23 @@ use mq_wire::{
 };
 use tokio::runtime::{Builder, Runtime};
 
-/// The longest message that a test gets.
+/// The size of the get buffer, which limits the length of a message.
 const BUFFER: u32 = 4 << 20;
 
-/// A connected application.
+/// A blocking connection to a queue manager.
 #[derive(Debug)]
 pub struct Mq {
     runtime: Runtime,
     connection: Connection,
 }
 
-/// The persistent message of an application.
+/// Returns the descriptor of a persistent text message.
 pub fn persistent() -> Mqmd {
     Mqmd { persistence: Persistence::PERSISTENT, format: FormatName::STRING, ..Mqmd::default() }
 }
 
 impl Mq {
-    /// Connects.
+    /// Connects without TLS.
     pub fn connect(options: &ConnectOptions) -> Result<Self, ClientError> {
         Self::connect_with(options, None)
     }
@@ -38,12 +38,12 @@ impl Mq {
         Ok(Self { runtime, connection })
     }
 
-    /// The name of the queue manager.
+    /// Returns the name of the queue manager.
     pub fn queue_manager(&self) -> String {
         self.connection.qmgr_name().to_string()
     }
 
-    /// Opens a queue, of another queue manager if that is not blank.
+    /// Opens a queue. An empty `queue_manager` means the local one.
     pub fn open(
         &mut self,
         queue: &str,
@@ -62,12 +62,12 @@ impl Mq {
         self.open_object(object, options)
     }
 
-    /// Opens what the descriptor names.
+    /// Opens the object that the descriptor names.
     pub fn open_object(&mut self, object: Mqod, options: OpenOptions) -> Result<i32, ClientError> {
         Ok(self.runtime.block_on(self.connection.open(object, options))?.handle)
     }
 
-    /// Puts.
+    /// Puts a message and returns the updated descriptor.
     pub fn put(
         &mut self,
         handle: i32,
@@ -89,7 +89,7 @@ impl Mq {
         self.put_md(queue, queue_manager, persistent(), data)
     }
 
-    /// The same with a descriptor.
+    /// Like `put_one`, but with the given descriptor.
     pub fn put_md(
         &mut self,
         queue: &str,
@@ -103,7 +103,7 @@ impl Mq {
         put
     }
 
-    /// Gets the next message, if there is one or one comes in time.
+    /// Gets the next message, waiting up to `wait` for one.
     pub fn get(
         &mut self,
         handle: i32,
@@ -116,7 +116,7 @@ impl Mq {
         self.runtime.block_on(self.connection.get(handle, Mqmd::default(), gmo, BUFFER))
     }
 
-    /// Gets with options and a descriptor to match, without waiting.
+    /// Gets a message with the given options and a descriptor to match.
     pub fn get_by(&mut self, handle: i32, md: Mqmd, gmo: Mqgmo) -> Result<Option<Got>, ClientError> {
         self.runtime.block_on(self.connection.get(handle, md, gmo, BUFFER))
     }
@@ -127,13 +127,13 @@ impl Mq {
         self.runtime.block_on(self.connection.get_whole(handle, Mqmd::default(), Mqgmo::default())).unwrap()
     }
 
-    /// Gets the next message outside of a unit of work; fails if none comes in time.
+    /// Gets the next message outside of a unit of work. Panics if none arrives within `wait`.
     #[track_caller]
     pub fn get_one(&mut self, handle: i32, wait: Duration) -> Got {
         self.get(handle, GetOptions::NO_SYNCPOINT, wait).unwrap().expect("a message")
     }
 
-    /// All messages of a queue, as they come.
+    /// Gets all messages that are on a queue, in order.
     #[track_caller]
     pub fn drain(&mut self, queue: &str) -> Vec<Got> {
         let handle = self.open(queue, "", OpenOptions::INPUT_SHARED).unwrap();
@@ -145,27 +145,26 @@ impl Mq {
         all
     }
 
-    /// Closes a handle.
     pub fn close(&mut self, handle: i32) -> Result<(), ClientError> {
         self.runtime.block_on(self.connection.close(handle, mq_wire::CloseOptions::empty())).map(drop)
     }
 
-    /// Commits.
+    /// Commits the unit of work.
     pub fn commit(&mut self) -> Result<(), ClientError> {
         self.runtime.block_on(self.connection.commit())
     }
 
-    /// Backs out.
+    /// Backs out the unit of work.
     pub fn back(&mut self) -> Result<(), ClientError> {
         self.runtime.block_on(self.connection.back())
     }
 
-    /// Integers of an object.
+    /// Inquires about integer attributes of an object.
     pub fn integers(&mut self, handle: i32, selectors: &[Selector]) -> Result<Vec<i32>, ClientError> {
         Ok(self.runtime.block_on(self.connection.inquire(handle, selectors.to_vec(), 0))?.ints)
     }
 
-    /// A character attribute, without its blanks.
+    /// Inquires about a character attribute, and trims its trailing blanks.
     pub fn characters(
         &mut self,
         handle: i32,
@@ -176,13 +175,13 @@ impl Mq {
         Ok(mq_wire::field_text(&found.chars).trim_end().to_owned())
     }
 
-    /// Disconnects, which commits.
+    /// Disconnects, which commits the unit of work.
     pub fn disconnect(self) -> Result<(), ClientError> {
         self.runtime.block_on(self.connection.disconnect())
     }
 }
 
-/// The dead-letter header of a message, and what is behind it.
+/// Splits a dead letter into its header and the original data.
 #[track_caller]
 pub fn dead_letter(got: &Got) -> (Mqdlh, Bytes) {
     assert_eq!(got.md.format, FormatName::DEAD_LETTER_HEADER, "no dead letter: {:?}", got.md);
@@ -192,13 +191,13 @@ pub fn dead_letter(got: &Got) -> (Mqdlh, Bytes) {
     (header, behind)
 }
 
-/// The reason of a call that should fail.
+/// Returns the reason code of a call that must have failed.
 #[track_caller]
 pub fn reason<T: std::fmt::Debug>(outcome: Result<T, ClientError>) -> Reason {
     outcome.expect_err("the call should fail").reason()
 }
 
-/// A message as it would lie on the dead-letter queue of QM1, had this queue refused it.
+/// Builds the dead letter that QM1 would create if `queue` refused the message with `reason`.
 pub fn as_dead_letter(reason: Reason, queue: &str, md: Mqmd, data: &[u8]) -> (Mqmd, Bytes) {
     let header = Mqdlh {
         reason,

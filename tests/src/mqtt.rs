@@ -1,4 +1,5 @@
-//! A blocking MQTT client that sends exactly what a test tells it to. Its packets are rumqttc's.
+//! A blocking MQTT client that sends exactly the packets that a test specifies. It uses rumqttc's packet
+//! types.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -19,14 +20,14 @@ pub struct Client {
     input: BytesMut,
 }
 
-/// A CONNECT for a session that never expires.
+/// Builds a CONNECT for a session that never expires.
 pub fn connect(id: &str, clean_start: bool) -> Connect {
     let properties =
         ConnectProperties { session_expiry_interval: Some(u32::MAX), ..ConnectProperties::new() };
     Connect { keep_alive: 0, client_id: id.to_owned(), clean_start, properties: Some(properties) }
 }
 
-/// A PUBLISH with this packet id.
+/// Builds a PUBLISH with the packet id `pkid`.
 pub fn publish(topic: &str, qos: QoS, pkid: u16, payload: &str) -> Publish {
     Publish { pkid, ..Publish::new(topic, qos, payload.to_owned(), None) }
 }
@@ -65,7 +66,7 @@ impl Client {
         Self { stream, input: BytesMut::new() }
     }
 
-    /// Sends CONNECT, and returns the CONNACK whatever it says.
+    /// Sends CONNECT and returns the CONNACK, whatever its return code.
     #[track_caller]
     pub fn try_connect(
         service: &Service,
@@ -95,7 +96,7 @@ impl Client {
         client
     }
 
-    /// Connects with MQTT 3.1.1 and a session that lasts.
+    /// Connects with MQTT 3.1.1 and a persistent session.
     #[track_caller]
     pub fn connect_v3(service: &Service, id: &str) -> Self {
         let mut client = Self::open(service);
@@ -104,7 +105,7 @@ impl Client {
         client
     }
 
-    /// Returns the code and the reason string of the SUBACK.
+    /// Subscribes, and returns the code and the reason string of the SUBACK.
     #[track_caller]
     pub fn subscribe(&mut self, filter: &str, qos: QoS) -> (SubscribeReasonCode, String) {
         self.send(Packet::Subscribe(Subscribe { pkid: 1, ..Subscribe::new(Filter::new(filter, qos), None) }));
@@ -130,30 +131,29 @@ impl Client {
         expect!(self, Packet::Publish(publish) if publish.payload == payload => publish)
     }
 
-    /// Returns when all that was sent is durable, and checks that the gateway had nothing else to send.
+    /// Waits until everything sent so far is durable, and checks that the gateway had nothing else to send.
     #[track_caller]
     pub fn sync(&mut self) {
         self.send(Packet::Unsubscribe(Unsubscribe { pkid: 1, ..Unsubscribe::new("none", None) }));
         expect!(self, Packet::UnsubAck(_));
     }
 
-    /// Receives the gateway's DISCONNECT and the end of the stream.
+    /// Receives the gateway's DISCONNECT and the end of the stream, and returns the reason code.
     #[track_caller]
     pub fn disconnected(mut self) -> DisconnectReasonCode {
-        // Only the code: the library miscounts the properties of this packet.
+        // Parse only the reason code, because rumqttc miscounts the properties of this packet.
         let rest = self.rest();
         assert_eq!(rest.first(), Some(&0xE0), "{rest:?}");
         rest[if rest[1] < 128 { 2 } else { 3 }].try_into().unwrap()
     }
 
-    /// Sends a packet.
     pub fn send(&mut self, packet: Packet) {
         let mut bytes = BytesMut::new();
         packet.write(&mut bytes, None).unwrap();
         self.send_bytes(&bytes);
     }
 
-    /// Sends anything.
+    /// Sends raw bytes.
     pub fn send_bytes(&mut self, bytes: &[u8]) {
         self.stream.write_all(bytes).unwrap();
     }
@@ -169,7 +169,7 @@ impl Client {
         }
     }
 
-    /// Receives so many bytes.
+    /// Receives exactly `count` bytes.
     #[track_caller]
     pub fn receive_bytes(&mut self, count: usize) -> Vec<u8> {
         while self.input.len() < count {
@@ -178,7 +178,7 @@ impl Client {
         self.input.split_to(count).into()
     }
 
-    /// Receives all that comes before the gateway closes the connection.
+    /// Receives all remaining bytes, until the gateway closes the connection.
     #[track_caller]
     pub fn rest(&mut self) -> Vec<u8> {
         while self.fill() {}

@@ -1,5 +1,8 @@
-//! All that can happen to a fleet, in one run: two queues a device and ten messages a queue, each way; a backlog, and then
-//! all devices at once; 5 % of each fault; the devices' stores on disk; and the service killed five times.
+//! A stress test that combines every fleet fault in one run.
+//!
+//! Each device has two queues, with ten messages per queue in each direction. A backlog builds up, and then
+//! all devices connect at once. Each fault has a rate of 5 %, the devices' stores are on disk, and the
+//! gateway is killed five times.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,25 +14,25 @@ use crate::process::Process;
 use crate::service::Service;
 use crate::wait;
 
-/// How often the service is killed.
+/// The number of times that the gateway is killed.
 pub const KILLS: u64 = 5;
 const TIME: Duration = Duration::from_secs(900);
 
-/// A run that was exact.
+/// The results of a successful run.
 #[derive(Debug)]
 pub struct Ordeal {
-    /// The fleet's report.
+    /// The fleet's JSON report.
     pub report: Value,
-    /// The same for people.
+    /// The report in human-readable form.
     pub table: String,
-    /// The most resident memory in each life of the service, in KiB.
+    /// The peak resident memory of each gateway process, in KiB.
     pub service_kib: Vec<u64>,
-    /// And of the simulator, up to the last kill.
+    /// The peak resident memory of the simulator up to the last kill, in KiB.
     pub simulator_kib: u64,
 }
 
-/// Plays it with these two programs, and leaves `fleet.json` and `fleet.svg` in a folder. Fails unless the fleet's ledger is
-/// exact and the gateway's own counts agree with it.
+/// Runs the stress test with the given binaries, and writes `fleet.json` and `fleet.svg` to `results`. Panics
+/// unless the fleet's ledger is exact and the gateway's counters agree with it.
 pub fn run(
     gateway: &str,
     device_sim: &str,
@@ -50,7 +53,7 @@ pub fn run(
         service.devices(),
         service.server("DEV.APP.SVRCONN"),
         messages / 2,
-        // A small fleet would be over before its kills.
+        // Limit the arrival rate, or a small fleet would finish before the kills.
         (messages / 2).max(1),
     );
     command.current_dir(results).args(line.split(' ')).arg(service.folder().join("fleet"));
@@ -60,7 +63,7 @@ pub fn run(
     for kill in 1..=KILLS {
         wait::until("the time for a kill", TIME, || {
             assert!(fleet.is_running(), "the fleet has ended early:\n{}", fleet.log());
-            // A status looks at every device.
+            // Poll less often for a large fleet, because `status` visits every device.
             wait::pause(Duration::from_micros(devices * 10));
             (delivered(&service) >= messages * kill / (KILLS + 1)).then_some(())
         });

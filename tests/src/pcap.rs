@@ -1,5 +1,5 @@
-//! Writes what went over a connection as a capture file, with Ethernet, IP and TCP headers of its own. No rights and
-//! no interface are needed for it, and nothing is missing in it that a busy machine would have dropped.
+//! Writes the traffic of a connection to a pcap file, with synthesised Ethernet, IP and TCP headers. Unlike a
+//! live capture, this needs no privileges or interface, and drops no packets under load.
 //!
 //! The format: <https://www.ietf.org/archive/id/draft-ietf-opsawg-pcap-04.html>.
 
@@ -9,11 +9,11 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// LINKTYPE_ETHERNET.
+/// The link type `LINKTYPE_ETHERNET`.
 const ETHERNET: u32 = 1;
-/// The most bytes that a record may hold.
+/// The maximum size of a record, in bytes.
 const SNAPLEN: u32 = 65_535;
-/// Bytes of a TCP segment at most: what an Ethernet takes.
+/// The maximum payload of a TCP segment over Ethernet, in bytes.
 const SEGMENT: usize = 1460;
 
 const FIN: u8 = 0x01;
@@ -32,21 +32,21 @@ pub struct Capture {
 pub struct Flow {
     client: SocketAddrV4,
     server: SocketAddrV4,
-    /// The next sequence number of client and server.
+    /// The next TCP sequence numbers of the client and the server.
     next: [u32; 2],
 }
 
-/// Who sends.
+/// The side of a connection that sent a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sender {
-    /// The one that connected.
+    /// The side that connected.
     Client,
-    /// The other.
+    /// The side that accepted the connection.
     Server,
 }
 
 impl Capture {
-    /// A new file.
+    /// Creates the file and writes the pcap header.
     pub fn create(path: &Path) -> io::Result<Self> {
         let mut file = BufWriter::new(File::create(path)?);
         file.write_all(&0xA1B2_C3D4_u32.to_le_bytes())?;
@@ -58,7 +58,7 @@ impl Capture {
         Ok(Self { file })
     }
 
-    /// A connection begins: three segments.
+    /// Records the three-way handshake of a new connection.
     pub fn connected(&mut self, client: SocketAddrV4, server: SocketAddrV4) -> io::Result<Flow> {
         let mut flow = Flow { client, server, next: [1000, 2000] };
         self.segment(&mut flow, Sender::Client, SYN, &[])?;
@@ -67,12 +67,12 @@ impl Capture {
         Ok(flow)
     }
 
-    /// Bytes were sent.
+    /// Records data sent by `sender`.
     pub fn sent(&mut self, flow: &mut Flow, sender: Sender, bytes: &[u8]) -> io::Result<()> {
         bytes.chunks(SEGMENT).try_for_each(|chunk| self.segment(flow, sender, PSH | ACK, chunk))
     }
 
-    /// One side has ended.
+    /// Records a FIN from `sender`, and flushes the file.
     pub fn ended(&mut self, flow: &mut Flow, sender: Sender) -> io::Result<()> {
         self.segment(flow, sender, FIN | ACK, &[])?;
         self.file.flush()
@@ -93,7 +93,7 @@ impl Capture {
         for word in [seconds, now.subsec_micros(), captured, captured] {
             self.file.write_all(&word.to_le_bytes())?;
         }
-        // No addresses below IP; the type is IPv4.
+        // The Ethernet header: zero MAC addresses, and the type IPv4.
         self.file.write_all(&[0; 12])?;
         self.file.write_all(&[0x08, 0x00])?;
         self.file.write_all(&ip)?;
@@ -106,7 +106,7 @@ impl Capture {
     }
 }
 
-/// The checksum of TCP is left out (0): nothing looks at it by default.
+/// Builds a TCP header. The checksum is left at 0, because analysers do not verify it by default.
 fn tcp_header(from: SocketAddrV4, to: SocketAddrV4, sequence: u32, acknowledged: u32, flags: u8) -> [u8; 20] {
     let mut header = [0; 20];
     header[0..2].copy_from_slice(&from.port().to_be_bytes());
@@ -155,7 +155,7 @@ mod tests {
         let mut flow = capture.connected(client, server).unwrap();
         capture.sent(&mut flow, Sender::Client, &[7; 2000]).unwrap();
         capture.ended(&mut flow, Sender::Server).unwrap();
-        // Three to connect, two with data, one to end.
+        // Six segments: three for the handshake, two with data, and one FIN.
         assert_eq!(std::fs::read(&path).unwrap().len(), 24 + 6 * (16 + 54) + 2000);
         assert_eq!(flow.next, [1000 + 1 + 2000, 2000 + 1 + 1]);
     }

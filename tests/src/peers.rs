@@ -1,4 +1,4 @@
-//! Two gateways that know each other, with a switch on their links at which a test can stop any frame.
+//! Two peer gateways whose links pass through a proxy, at which a test can hold any frame.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -11,28 +11,30 @@ use std::time::Duration;
 use crate::process::{Finished, Process};
 use crate::service::Service;
 
-/// The file in each service's folder.
+/// The name of the file with the shared secret, in each service's folder.
 pub const SECRET_FILE: &str = "peer.secret";
-/// Frames of each side before the first round.
+/// The number of handshake frames that each side sends before the first request.
 const HANDSHAKE_FRAMES: usize = 2;
 
-/// After so many frames the next is held, and somebody is told.
+/// A pending hold: the number of frames still to forward, and the channel on which to deliver the held
+/// frame's handle.
 type Trap = Arc<Mutex<Option<(usize, Sender<Held>)>>>;
 
-/// A frame that is held. A send lets it pass; when this is dropped without one, the frame is lost with its link.
+/// The handle of a held frame. Sending on it forwards the frame. Dropping it discards the frame and closes
+/// the link.
 pub type Held = Sender<()>;
 
-/// Relays links between gateways, and can hold one of their frames.
+/// A proxy for the links between gateways that can hold one of their frames.
 #[derive(Debug, Default)]
 pub struct Switch(Trap);
 
 impl Switch {
-    /// Returns an address that leads to the target through this switch.
+    /// Starts a listener that forwards to `target` through this proxy, and returns its address.
     pub fn to(&self, target: SocketAddr) -> SocketAddr {
         relay(target, Arc::clone(&self.0))
     }
 
-    /// Lets so many requests and answers pass, and holds the next.
+    /// Forwards `frames` requests and responses, then holds the next one. The receiver yields its handle.
     pub fn hold_after(&self, frames: usize) -> Receiver<Held> {
         let (tell, told) = mpsc::channel();
         *self.0.lock().unwrap() = Some((frames, tell));
@@ -40,17 +42,17 @@ impl Switch {
     }
 }
 
-/// GATE1 and GATE2.
+/// The peer gateways GATE1 and GATE2.
 #[derive(Debug)]
 pub struct Peers {
-    /// The services.
+    /// The two gateways.
     pub gates: [Service; 2],
-    /// Their links pass through it.
+    /// The proxy that their links pass through.
     pub switch: Switch,
 }
 
 impl Peers {
-    /// Starts both.
+    /// Starts both gateways.
     pub fn start(program: &'static str) -> Self {
         let (one, two, switch) = (Service::prepare(program), Service::prepare(program), Switch::default());
         let (at_one, at_two) = (one.devices(), two.devices());
@@ -67,13 +69,13 @@ impl Peers {
         Self { gates, switch }
     }
 
-    /// `devices move` with these words, at one of the two.
+    /// Runs `devices move` on gateway `at`, with the space-separated arguments in `words`.
     pub fn move_device(&self, at: usize, words: &str) -> Finished {
         move_device(&self.gates[at], words)
     }
 }
 
-/// Runs `devices move` with these words.
+/// Runs `devices move` with the space-separated arguments in `words`.
 pub fn move_device(gate: &Service, words: &str) -> Finished {
     let mut command = Command::new(gate.program());
     command.args(["devices", "move"]).args(words.split(' ')).arg("--data").arg(gate.data());
@@ -89,7 +91,7 @@ fn relay(target: SocketAddr, trap: Trap) -> SocketAddr {
             for (from, to) in [(caller.try_clone().unwrap(), called.try_clone().unwrap()), (called, caller)] {
                 let trap = Arc::clone(&trap);
                 thread::spawn(move || {
-                    // However it ends, both sides see it end.
+                    // Close both sides, whatever the reason that forwarding stopped.
                     let _ =
                         (pass(&from, &to, &trap), from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both));
                 });

@@ -1,19 +1,21 @@
-//! What a machine can do at best: bare TCP connections to an echo, for benches to compare with in the same run.
+//! A bare TCP echo server and client. Benchmarks use them to measure the host's best possible round trip in
+//! the same run.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
-/// Bytes of a question and of its answer.
+/// The sizes of a request and its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sizes {
-    /// What is asked.
+    /// The size of a request, in bytes.
     pub question: usize,
-    /// What is answered.
+    /// The size of a response, in bytes.
     pub answer: usize,
 }
 
-/// Who answers every question on every connection, with a thread for each, until the process ends.
+/// Starts a server that responds to every request, with one thread per connection, and returns its address.
+/// It runs until the process exits.
 pub fn echo(sizes: Sizes) -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
     let address = listener.local_addr().expect("it is bound");
@@ -29,7 +31,7 @@ pub fn echo(sizes: Sizes) -> SocketAddr {
     address
 }
 
-/// A bare connection to an echo.
+/// A bare TCP connection to an echo server.
 #[derive(Debug)]
 pub struct Ping {
     stream: TcpStream,
@@ -38,20 +40,20 @@ pub struct Ping {
 }
 
 impl Ping {
-    /// Connects to an [`echo`] of these sizes.
+    /// Connects to an [`echo`] server that was started with the same sizes.
     pub fn connect(address: SocketAddr, sizes: Sizes) -> Self {
         let stream = TcpStream::connect(address).expect("the echo listens");
         stream.set_nodelay(true).expect("it is a socket");
         Self { stream, question: vec![0; sizes.question], answer: vec![0; sizes.answer] }
     }
 
-    /// One question and its answer.
+    /// Sends one request and reads its response.
     pub fn round(&mut self) {
         self.stream.write_all(&self.question).expect("the echo reads");
         self.stream.read_exact(&mut self.answer).expect("the echo answers");
     }
 
-    /// As many as there is time for; says how many.
+    /// Makes round trips for the duration `span`, and returns their number.
     pub fn rounds(&mut self, span: Duration) -> usize {
         let begun = Instant::now();
         let mut rounds = 0;

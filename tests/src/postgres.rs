@@ -1,7 +1,7 @@
 //! A private PostgreSQL cluster on loopback ports: a primary and its streaming replicas.
 //!
-//! The servers are numbered, and 0 is the first primary. The superuser and replication use Unix sockets in the cluster's
-//! directory; over TCP there is only [`USER`], with a password.
+//! The servers are numbered, and 0 is the first primary. The superuser and replication use Unix sockets in
+//! the cluster's directory; over TCP there is only [`USER`], with a password.
 
 use std::io::Write;
 use std::os::unix::fs::chown;
@@ -36,7 +36,8 @@ const SETTINGS: &str = "listen_addresses = '127.0.0.1'\nshared_buffers = 32MB\n\
 const ACCESS: &str =
     "local all all trust\nlocal replication all trust\nhost all gate 127.0.0.1/32 scram-sha-256\n";
 
-/// Returns the directory of the newest server that Debian has installed, or `None` after a note that the test is skipped.
+/// Returns the `bin` directory of the newest PostgreSQL server installed by Debian. Reports a skip and
+/// returns `None` if there is none.
 #[track_caller]
 pub fn programs() -> Option<PathBuf> {
     let versions = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
@@ -55,15 +56,18 @@ pub fn private_folder() -> TempDir {
     folder
 }
 
-/// Returns a private directory in memory, if a short test has space there. On a disk, the syncs of clusters that start together
-/// stall each other for longer than a lease. The tests end only processes, so they lose nothing without real syncs.
+/// Returns a private directory on tmpfs, if this is a short run and there is enough space.
+///
+/// On a disk, the syncs of clusters that start together stall each other for longer than a lease. The tests
+/// only kill processes, so they do not need durable syncs.
 fn memory_folder() -> Option<TempDir> {
     let space = rustix::fs::statvfs(MEMORY).ok()?;
     let has_space = !tools::full() && space.f_bavail * space.f_frsize >= MEMORY_BYTES_MIN;
     has_space.then(|| tempfile::tempdir_in(MEMORY).ok())?.inspect(|folder| give_away(folder.path()))
 }
 
-/// Returns a command that does not run as root, and that gets SIGQUIT when the thread that started it ends.
+/// Returns a command that does not run as root, and that receives SIGQUIT when the thread that started it
+/// exits.
 pub fn unprivileged(program: impl AsRef<Path>, folder: &Path) -> Command {
     let mut command = Command::new("setpriv");
     if rustix::process::geteuid().is_root() {
@@ -80,11 +84,12 @@ fn give_away(path: &Path) {
     }
 }
 
-/// Runs a command with this input, and returns its output or its complaint.
+/// Runs a command with `input` on standard input. Returns its standard output, or its standard error if it
+/// fails.
 fn try_run(command: &mut Command, input: &[u8]) -> Result<Vec<u8>, String> {
     let mut child =
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    // A command that ends early says why.
+    // Ignore write errors, because a command that exits early reports the cause itself.
     let _ = child.stdin.take().unwrap().write_all(input);
     let output = child.wait_with_output().unwrap();
     if output.status.success() {
@@ -114,7 +119,7 @@ impl Backup {
         Self(run(unprivileged("tar", directory).args(["-c", "."]), b""))
     }
 
-    /// The directory that every server starts from. `initdb` runs once in each test program.
+    /// Returns the data directory that every server starts from. `initdb` runs once per test binary.
     fn initial(programs: &Path) -> &'static Self {
         static INITIAL: OnceLock<Backup> = OnceLock::new();
         INITIAL.get_or_init(|| {
@@ -162,13 +167,14 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts a primary and its replicas, of which any one must have each commit. Returns `None` if the test is skipped.
+    /// Starts a primary and its replicas. Each commit must reach at least one replica. Returns `None` if the
+    /// test is skipped.
     #[track_caller]
     pub fn start(replicas: usize) -> Option<Self> {
         Self::start_in(replicas, memory_folder().unwrap_or_else(private_folder))
     }
 
-    /// Starts a cluster in this directory. A benchmark needs one on a real disk.
+    /// Starts a cluster in `folder`. Benchmarks use this to run on a physical disk.
     #[track_caller]
     pub fn start_in(replicas: usize, folder: TempDir) -> Option<Self> {
         let servers = (0..=replicas).map(|_| Server { port: free_address().port(), process: None }).collect();
@@ -201,27 +207,27 @@ impl Cluster {
         self.uses_tls = true;
     }
 
-    /// The number of servers.
+    /// Returns the number of servers.
     pub fn size(&self) -> usize {
         self.servers.len()
     }
 
-    /// The server that was promoted last.
+    /// Returns the index of the current primary.
     pub fn primary(&self) -> usize {
         self.primary
     }
 
-    /// A server's port on 127.0.0.1.
+    /// Returns a server's port on 127.0.0.1.
     pub fn port(&self, server: usize) -> u16 {
         self.servers[server].port
     }
 
-    /// A server's data directory.
+    /// Returns a server's data directory.
     pub fn directory(&self, server: usize) -> PathBuf {
         self.folder.path().join(server.to_string())
     }
 
-    /// The connection string that names all servers. It has no password.
+    /// Returns a connection string that lists all servers. It contains no password.
     pub fn connection(&self) -> String {
         connection(&self.servers.iter().map(|server| server.port).collect::<Vec<_>>(), self.uses_tls)
     }
@@ -232,7 +238,7 @@ impl Cluster {
         self.try_sql(server, statements).unwrap_or_else(|complaint| panic!("{statements}: {complaint}"))
     }
 
-    /// The same, for statements that may fail.
+    /// Like `sql`, but returns the error message if a statement fails.
     pub fn try_sql(&self, server: usize, statements: &str) -> Result<String, String> {
         let mut psql = self.client("psql", server);
         psql.args(["-XAtq", "-v", "ON_ERROR_STOP=1", DATABASE]);
@@ -247,7 +253,7 @@ impl Cluster {
         Process::start("psql", psql, self.folder.path())
     }
 
-    /// Waits until a query returns this.
+    /// Waits until `query` returns `expected`.
     #[track_caller]
     pub fn wait_until_sql(&self, server: usize, query: &str, expected: &str) {
         wait::until(&format!("{query} = {expected}"), PATIENCE, || {
@@ -259,21 +265,22 @@ impl Cluster {
         });
     }
 
-    /// Waits until this many replicas stream from the primary.
+    /// Waits until `count` replicas are streaming from the primary.
     #[track_caller]
     pub fn wait_until_replicas(&self, count: usize) {
         let query = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'";
         self.wait_until_sql(self.primary, query, &count.to_string());
     }
 
-    /// Waits until a replica shows everything that the primary has committed so far.
+    /// Waits until a replica has replayed everything that the primary has committed so far.
     #[track_caller]
     pub fn wait_until_replayed(&self, replica: usize) {
         let position = self.sql(self.primary, "SELECT pg_current_wal_flush_lsn()");
         self.wait_until_sql(replica, &format!("SELECT pg_last_wal_replay_lsn() >= '{position}'"), "t");
     }
 
-    /// Changes a setting of a running server, for good, and waits until the server has reloaded.
+    /// Changes a setting of a running server persistently, and waits until the server has reloaded its
+    /// configuration.
     #[track_caller]
     pub fn set(&self, server: usize, name: &str, value: &str) {
         let loaded = self.sql(server, "SELECT pg_conf_load_time()");
@@ -281,7 +288,7 @@ impl Cluster {
         self.wait_until_sql(server, &format!("SELECT pg_conf_load_time() > '{loaded}'"), "t");
     }
 
-    /// Starts a server that is not running, and waits until it answers.
+    /// Starts a stopped server, and waits until it accepts queries.
     #[track_caller]
     pub fn start_server(&mut self, server: usize) {
         assert!(self.servers[server].process.is_none(), "server {server} is running");
@@ -303,7 +310,7 @@ impl Cluster {
         self.end(server, Signal::INT);
     }
 
-    /// Ends a server and its backends at once, so that its next start is a crash recovery.
+    /// Stops a server and its backends immediately, so that its next start is a crash recovery.
     #[track_caller]
     pub fn kill_server(&mut self, server: usize) {
         self.end(server, Signal::QUIT);
@@ -321,7 +328,8 @@ impl Cluster {
         }
     }
 
-    /// Returns the running replica that has received the most, which a failover must choose.
+    /// Returns the running replica that has received the most WAL, which is the one that a failover must
+    /// choose.
     #[track_caller]
     pub fn best_replica(&self) -> usize {
         let query = "SELECT greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) - '0/0' WHERE pg_is_in_recovery()";
@@ -348,13 +356,13 @@ impl Cluster {
         Backup::of(&self.directory(server))
     }
 
-    /// Replaces a stopped server's directory.
+    /// Replaces a stopped server's directory with `backup`.
     #[track_caller]
     pub fn restore(&self, server: usize, backup: &Backup) {
         run(unprivileged("tar", &self.empty_directory(server)).arg("-xp"), &backup.0);
     }
 
-    /// Everything that a server has logged.
+    /// Returns a server's whole log.
     pub fn log(&self, server: usize) -> String {
         std::fs::read_to_string(self.folder.path().join(format!("postgres-{server}.log"))).unwrap_or_default()
     }
@@ -406,7 +414,7 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        // SIGKILL would leave the backends and the shared memory behind.
+        // SIGKILL would leak the backends and the shared memory.
         for process in self.servers.iter_mut().filter_map(|server| server.process.as_mut()) {
             process.end_with(Signal::QUIT);
         }

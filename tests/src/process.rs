@@ -1,4 +1,5 @@
-//! A program that a test runs: its lines as they come, its log in a file, killed when it is dropped.
+//! A child process of a test. Its standard output is read line by line, its standard error goes to a log
+//! file, and it is killed on drop.
 
 use std::fs::{File, OpenOptions};
 use std::io::{BufRead, BufReader};
@@ -12,10 +13,10 @@ use tempfile::TempDir;
 
 use crate::wait;
 
-/// Lines of a log that a failure shows.
+/// The number of log lines shown when a test fails.
 const LINES_SHOWN: usize = 80;
 
-/// A running program.
+/// A running child process.
 #[derive(Debug)]
 pub struct Process {
     name: String,
@@ -26,31 +27,32 @@ pub struct Process {
     ended: Option<ExitStatus>,
 }
 
-/// What a process has used so far, in all of its threads (proc(5), fields 14 and 15 of `stat`, in hundredths of a second).
+/// Returns the CPU time used so far by all threads of a process. See proc(5): fields 14 and 15 of `stat`, in
+/// hundredths of a second.
 pub fn processor_time(process: u32) -> Duration {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap();
     let fields = stat.rsplit_once(") ").unwrap().1.split(' ');
     fields.skip(11).take(2).map(|ticks| Duration::from_millis(10 * ticks.parse::<u64>().unwrap())).sum()
 }
 
-/// A folder for a test, removed at its end.
+/// Creates a temporary directory that is removed on drop.
 pub fn folder() -> TempDir {
     tempfile::tempdir().unwrap()
 }
 
-/// A program that has ended.
+/// The result of a process that has exited.
 #[derive(Debug)]
 pub struct Finished {
-    /// How.
+    /// The exit status.
     pub status: ExitStatus,
-    /// What it printed.
+    /// The standard output.
     pub stdout: String,
-    /// What it said on standard error.
+    /// The standard error.
     pub stderr: String,
 }
 
 impl Finished {
-    /// Fails with all it said unless it ended well.
+    /// Panics with the process's output unless it exited successfully.
     #[track_caller]
     pub fn succeeded(self) -> Self {
         assert!(self.status.success(), "{}\n{}\n{}", self.status, self.stdout, self.stderr);
@@ -59,12 +61,12 @@ impl Finished {
 }
 
 impl Process {
-    /// Starts it; standard error is added to `NAME.log` in the folder.
+    /// Starts the command. Its standard error is appended to `NAME.log` in `folder`.
     #[track_caller]
     pub fn start(name: &str, mut command: Command, folder: &Path) -> Self {
         let log = folder.join(format!("{name}.log"));
         let stderr = OpenOptions::new().create(true).append(true).open(&log).unwrap();
-        // What the environment of the tests says is not for the programs under test.
+        // Do not let the test's own environment affect the program under test.
         for variable in ["MQE_DATA", "MQSERVER", "MQE_ADMIN_TOKEN"] {
             command.env_remove(variable);
         }
@@ -82,7 +84,8 @@ impl Process {
         Self { name: name.to_owned(), child, lines, log, stdout: String::new(), ended: None }
     }
 
-    /// Starts it from a thread that never ends, so that a parent-death signal comes only when the test program dies.
+    /// Starts the command from a thread that never exits, so that a parent-death signal is sent only when the
+    /// test process exits.
     #[track_caller]
     pub fn start_tied(name: &str, command: Command, folder: &Path) -> Self {
         let (name, folder, (sender, started)) = (name.to_owned(), folder.to_owned(), channel());
@@ -95,18 +98,18 @@ impl Process {
         started.recv().unwrap()
     }
 
-    /// Runs it to its end.
+    /// Runs the command to completion.
     #[track_caller]
     pub fn run(name: &str, command: Command, folder: &Path, within: Duration) -> Finished {
         Self::start(name, command, folder).wait(within)
     }
 
-    /// The number of the process.
+    /// Returns the process id.
     pub fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// The next line that it prints; `None` when it prints no more.
+    /// Waits for the next line of standard output. Returns `None` at the end of the output.
     #[track_caller]
     pub fn line(&mut self, within: Duration) -> Option<String> {
         match self.lines.recv_timeout(within) {
@@ -122,7 +125,7 @@ impl Process {
         }
     }
 
-    /// A line that is there already.
+    /// Returns the next line of standard output if one is available, without waiting.
     pub fn line_now(&mut self) -> Option<String> {
         let line = self.lines.try_recv().ok()?;
         self.stdout.push_str(&line);
@@ -130,14 +133,14 @@ impl Process {
         Some(line)
     }
 
-    /// The most resident memory that it has had, in KiB.
+    /// Returns the peak resident memory, in KiB.
     pub fn peak_kib(&self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.id())).unwrap();
         let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("it runs");
         line.trim_end_matches("kB").trim().parse().unwrap()
     }
 
-    /// Whether it still runs.
+    /// Returns `true` if the process has not exited.
     pub fn is_running(&mut self) -> bool {
         if self.ended.is_none() {
             self.ended = self.child.try_wait().unwrap();
@@ -145,7 +148,7 @@ impl Process {
         self.ended.is_none()
     }
 
-    /// Waits for its end and takes all it printed.
+    /// Waits for the process to exit, and returns its status and output.
     #[track_caller]
     pub fn wait(mut self, within: Duration) -> Finished {
         let deadline = Instant::now() + within;
@@ -156,17 +159,17 @@ impl Process {
         Finished { status, stdout: std::mem::take(&mut self.stdout), stderr: self.log() }
     }
 
-    /// Asks it to end (SIGTERM).
+    /// Requests a graceful shutdown with SIGTERM.
     pub fn terminate(&self) {
         self.signal(Signal::TERM);
     }
 
-    /// Tells it to read again what it can read again (SIGHUP).
+    /// Requests a reload with SIGHUP.
     pub fn hang_up(&self) {
         self.signal(Signal::HUP);
     }
 
-    /// Holds it where it is (SIGSTOP) while something is done.
+    /// Runs `work` while the process is suspended with SIGSTOP.
     pub fn held<T>(&self, work: impl FnOnce() -> T) -> T {
         self.freeze();
         let outcome = work();
@@ -174,7 +177,7 @@ impl Process {
         outcome
     }
 
-    /// Suspends it (SIGSTOP).
+    /// Suspends the process with SIGSTOP, and waits until it has stopped.
     pub fn freeze(&self) {
         self.signal(Signal::STOP);
         let stat = format!("/proc/{}/stat", self.child.id());
@@ -184,12 +187,12 @@ impl Process {
         });
     }
 
-    /// Lets it continue (SIGCONT).
+    /// Resumes the process with SIGCONT.
     pub fn resume(&self) {
         self.signal(Signal::CONT);
     }
 
-    /// Sends a signal that ends it, and waits for that.
+    /// Sends a terminating signal, and waits for the process to exit.
     pub fn end_with(&mut self, signal: Signal) {
         if self.is_running() {
             self.signal(signal);
@@ -197,13 +200,13 @@ impl Process {
         }
     }
 
-    /// Sends it a signal.
+    /// Sends a signal to the process.
     pub fn signal(&self, signal: Signal) {
         let id = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw).expect("a process has a number");
         rustix::process::kill_process(id, signal).unwrap();
     }
 
-    /// Ends it at once (SIGKILL).
+    /// Kills the process with SIGKILL.
     pub fn kill(&mut self) {
         if self.is_running() {
             self.child.kill().unwrap();
@@ -211,13 +214,14 @@ impl Process {
         }
     }
 
-    /// All it said on standard error.
+    /// Returns everything written to standard error so far.
     pub fn log(&self) -> String {
         self.wait_for_log_writer();
         std::fs::read(&self.log).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
     }
 
-    /// Waits until the thread that writes the gateway's log is not runnable: then it has written all lines logged so far.
+    /// Waits until the gateway's log writer thread is idle, which means that it has written all lines logged
+    /// so far.
     pub fn wait_for_log_writer(&self) {
         let is_writing = |task: std::fs::DirEntry| {
             let stat = std::fs::read_to_string(task.path().join("stat")).unwrap_or_default();
@@ -229,7 +233,7 @@ impl Process {
         });
     }
 
-    /// Its log from a position on, for a log that is asked for again and again.
+    /// Opens the log file, for callers that poll it and read only the new part.
     pub fn log_file(&self) -> File {
         File::open(&self.log).unwrap()
     }

@@ -1,4 +1,4 @@
-//! A relay in front of a listener that writes all that passes into a capture file.
+//! A TCP proxy that writes all traffic to a pcap file.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, SocketAddrV4, TcpListener, TcpStream};
@@ -9,10 +9,10 @@ use std::thread;
 
 use crate::pcap::{Capture, Flow, Sender};
 
-/// Bytes passed on at once.
+/// The maximum number of bytes forwarded at a time.
 const CHUNK: usize = 64 * 1024;
 
-/// A relay that runs as long as the test does.
+/// A capturing proxy. It runs until the test process exits.
 #[derive(Debug)]
 pub struct Relay {
     address: SocketAddr,
@@ -20,17 +20,17 @@ pub struct Relay {
     passed: Arc<Passed>,
 }
 
-/// Bytes that went through, by who sent them.
+/// The number of bytes forwarded, by sender.
 #[derive(Debug, Default)]
 struct Passed {
     client: AtomicUsize,
     server: AtomicUsize,
-    /// What clients sent since [`Relay::record`] began.
+    /// The bytes that clients have sent since [`Relay::record`] started.
     recording: Mutex<Option<Vec<u8>>>,
 }
 
 impl Relay {
-    /// Listens on a port of its own, and passes on to `target`.
+    /// Listens on an ephemeral port, forwards connections to `target`, and writes the capture to `file`.
     pub fn start(target: SocketAddr, file: &Path) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let address = listener.local_addr()?;
@@ -40,7 +40,7 @@ impl Relay {
         let counted = Arc::clone(&passed);
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
-                // A target that refuses ends the connection, as it would without the relay.
+                // If the target refuses the connection, close the client's connection too.
                 if let Ok(server) = TcpStream::connect(target) {
                     let _ = pass(client, server, &shared, &counted);
                 }
@@ -49,12 +49,12 @@ impl Relay {
         Ok(Self { address, capture, passed })
     }
 
-    /// Where clients connect; the port that the capture shows.
+    /// Returns the address that clients connect to, which is the server address in the capture.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Bytes that went through so far: from clients, and to them.
+    /// Returns the number of bytes forwarded so far, from clients and to clients.
     pub fn bytes(&self) -> (usize, usize) {
         (self.passed.client.load(Ordering::Relaxed), self.passed.server.load(Ordering::Relaxed))
     }
@@ -67,7 +67,8 @@ impl Relay {
         recording().take().unwrap_or_default()
     }
 
-    /// Everything so far is in the file, and nothing more is written while the guard is held.
+    /// Runs `read` while writes to the capture file are blocked. The file is flushed whenever one side of a
+    /// connection closes.
     pub fn flushed<T>(&self, read: impl FnOnce() -> T) -> T {
         let _guard = self.capture.lock().expect("no relay thread panics");
         read()
@@ -99,7 +100,8 @@ fn begin(capture: &Mutex<Capture>, from: SocketAddrV4, to: SocketAddrV4) -> io::
     capture.lock().expect("no relay thread panics").connected(from, to)
 }
 
-/// Passes one direction on. What was read is in the capture before it is passed on, so that the order there is true.
+/// Forwards one direction of a connection. Data is captured before it is forwarded, so that the capture has
+/// the true order.
 fn pump(
     mut from: TcpStream,
     mut to: TcpStream,

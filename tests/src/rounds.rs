@@ -1,15 +1,16 @@
-//! Timing and reporting for benchmarks whose competitors take turns.
+//! Timing and reporting for benchmarks that run their variants in alternating rounds.
 
 use std::time::Instant;
 
 use crate::process::processor_time;
 
-/// Rounds of one thing: the seconds that passed, and those of processor time in the server and in the clients.
+/// The measurements of one variant. Each round has the elapsed time, the server's CPU time and the clients'
+/// CPU time, in seconds.
 #[derive(Debug, Default)]
 pub struct Rounds(Vec<[f64; 3]>);
 
 impl Rounds {
-    /// Runs and records a round against the server with this process id.
+    /// Runs and records one round. `server` is the server's process id.
     pub async fn time<T>(&mut self, server: u32, work: impl Future<Output = T>) -> T {
         let begun = Instant::now();
         let look = || [begun.elapsed(), processor_time(server), processor_time(std::process::id())];
@@ -20,14 +21,14 @@ impl Rounds {
         outcome
     }
 
-    /// Medians, in microseconds for each of so many.
+    /// Returns the medians in microseconds per operation, for rounds of `count` operations.
     pub fn each(&self, count: usize) -> [f64; 3] {
         std::array::from_fn(|kind| {
             median(self.0.iter().map(|round| round[kind]).collect()) * 1e6 / count as f64
         })
     }
 
-    /// Formats the medians for rounds of so many messages.
+    /// Formats the medians for rounds of `count` messages.
     pub fn row(&self, name: &str, count: usize) -> String {
         let [passed, server, clients] = self.each(count);
         let rate = 1e6 / passed;
@@ -35,12 +36,11 @@ impl Rounds {
     }
 }
 
-/// Formats whether a target was met.
+/// Formats a line that states whether a performance target was met.
 pub fn budget(is_met: bool, what: &str) -> String {
     format!("budget {what}: {}", if is_met { "met" } else { "MISSED" })
 }
 
-/// Returns the middle value.
 pub fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     values[values.len() / 2]

@@ -3,11 +3,11 @@
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-/// Prints the seed when it is dropped in a panic.
+/// The seed of a test. It is printed if it is dropped during a panic.
 #[derive(Debug)]
 pub struct Seed {
     test: &'static str,
-    /// The number.
+    /// The seed value.
     pub number: u64,
 }
 
@@ -19,12 +19,12 @@ impl Seed {
         Self { test, number }
     }
 
-    /// Random numbers.
+    /// Returns a generator for this seed.
     pub fn rng(&self) -> StdRng {
         self.rng_of(0)
     }
 
-    /// Random numbers of one of several workers.
+    /// Returns a separate generator for each `worker`.
     pub fn rng_of(&self, worker: u64) -> StdRng {
         StdRng::seed_from_u64(self.number.wrapping_add(worker))
     }

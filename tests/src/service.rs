@@ -1,4 +1,5 @@
-//! The gateway as a process with a data directory of its own: started, killed, started again at the same addresses.
+//! Runs the gateway as a child process with its own data directory. It can be killed and restarted at the
+//! same addresses.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -14,15 +15,16 @@ use tempfile::TempDir;
 use crate::process::{Finished, Process};
 use crate::wait;
 
-/// A start with its recovery; generous, because a debug build on a busy machine is slow.
+/// The timeout for startup, including recovery. It is generous because a debug build on a busy host is slow.
 const START: Duration = Duration::from_secs(60);
-/// An orderly stop: the grace period of ten seconds and some more.
+/// The timeout for a graceful stop: the grace period of ten seconds, plus a margin.
 pub const STOP: Duration = Duration::from_secs(30);
 
-/// A service under test.
+/// A gateway process under test.
 #[derive(Debug)]
 pub struct Service {
-    /// Dropped before the folder: a failure shows the log, which is there.
+    /// Declared before `folder` so that it is dropped first. On failure it prints the log, which is in that
+    /// folder.
     process: Option<Process>,
     program: PathBuf,
     folder: TempDir,
@@ -34,13 +36,13 @@ pub struct Service {
     admin: SocketAddr,
     /// The MQTT and HTTP listeners.
     protocols: Option<[SocketAddr; 2]>,
-    /// Of queue manager and gateway.
+    /// The names of the queue manager and the gateway.
     names: (&'static str, &'static str),
     starts: u32,
 }
 
 impl Service {
-    /// Starts it in a new folder with defaults.
+    /// Starts a gateway with default settings in a new temporary folder.
     #[track_caller]
     pub fn start(program: &str) -> Self {
         let mut service = Self::prepare(program);
@@ -48,7 +50,7 @@ impl Service {
         service
     }
 
-    /// A service that is not started yet: arguments can be added, files put into its folder.
+    /// Creates a service without starting it, so that arguments and files can be added first.
     pub fn prepare(program: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         Self {
@@ -67,14 +69,14 @@ impl Service {
         }
     }
 
-    /// Its configuration gives queue manager and gateway these names.
+    /// Sets the queue manager and gateway names to expect. They must match the configuration.
     #[must_use]
     pub fn named(mut self, queue_manager: &'static str, gateway: &'static str) -> Self {
         self.names = (queue_manager, gateway);
         self
     }
 
-    /// It also listens for MQTT and HTTP devices.
+    /// Adds listeners for MQTT and HTTP devices.
     #[must_use]
     pub fn with_protocols(mut self) -> Self {
         let [mqtt, http] = *self.protocols.insert([free_address(), free_address()]);
@@ -88,21 +90,22 @@ impl Service {
         self
     }
 
-    /// Runs this bash code before every later start, in the service's own process: for limits, redirections and variables.
+    /// Runs `code` in bash before every later start, in the service's own process. Use it to set limits,
+    /// redirections and variables.
     #[must_use]
     pub fn after_shell(mut self, code: &str) -> Self {
         self.shell = Some(format!("{code}\nexec \"$0\" \"$@\""));
         self
     }
 
-    /// Its data directory is there, and not in its folder.
+    /// Uses `data` as the data directory, instead of one inside the service's folder.
     #[must_use]
     pub fn with_data(mut self, data: impl Into<PathBuf>) -> Self {
         self.data = data.into();
         self
     }
 
-    /// Adds a configuration for every later start.
+    /// Writes a configuration file that every later start uses.
     #[must_use]
     pub fn with_config(self, text: &str) -> Self {
         let file = self.config_file();
@@ -110,7 +113,7 @@ impl Service {
         self.with(&["--config", &file.display().to_string()])
     }
 
-    /// Starts it (again), with the same data at the same addresses, and waits for `ready`.
+    /// Starts or restarts the service with the same data and addresses, and waits for its `ready` line.
     #[track_caller]
     pub fn restart(&mut self) {
         assert!(self.process.is_none(), "it runs");
@@ -133,7 +136,7 @@ impl Service {
         self.process = Some(process);
     }
 
-    /// Starts it (again) without waiting, and leaves its output unread.
+    /// Starts or restarts the service without waiting, and leaves its output unread.
     #[track_caller]
     pub fn launch(&mut self) {
         assert!(self.process.is_none(), "it runs");
@@ -141,27 +144,27 @@ impl Service {
         self.starts += 1;
     }
 
-    /// Whether it was started and has not ended.
+    /// Returns `true` if the service was started and has not exited.
     pub fn is_running(&mut self) -> bool {
         self.process.as_mut().is_some_and(Process::is_running)
     }
 
-    /// The gateway's program.
+    /// Returns the path of the gateway binary.
     pub fn program(&self) -> &Path {
         &self.program
     }
 
-    /// The file that [`Self::with_config`] writes.
+    /// Returns the path of the file that [`Self::with_config`] writes.
     pub fn config_file(&self) -> PathBuf {
         self.folder().join("under-test.toml")
     }
 
-    /// Starts it and does not wait: for starts that should fail.
+    /// Starts a process without waiting, and returns it. Use this for starts that are expected to fail.
     pub fn spawn(&self) -> Process {
         Process::start("gateway", self.command(), self.folder())
     }
 
-    /// The command line of a start.
+    /// Builds the command that starts the service.
     pub fn command(&self) -> Command {
         let mut command = Command::new(if self.shell.is_some() { Path::new("bash") } else { &self.program });
         if let Some(code) = &self.shell {
@@ -177,7 +180,7 @@ impl Service {
         command
     }
 
-    /// Kills it (SIGKILL).
+    /// Kills the service with SIGKILL.
     #[track_caller]
     pub fn kill(&mut self) {
         let mut process = self.process.take().expect("it runs");
@@ -185,7 +188,7 @@ impl Service {
         process.kill();
     }
 
-    /// Asks it to end (SIGTERM), and waits until it has.
+    /// Sends SIGTERM and waits for the service to exit.
     #[track_caller]
     pub fn stop(&mut self) -> Finished {
         let process = self.process.take().expect("it runs");
@@ -193,68 +196,68 @@ impl Service {
         process.wait(STOP)
     }
 
-    /// How it ended by itself.
+    /// Waits for the service to exit without being signalled.
     #[track_caller]
     pub fn ended(&mut self) -> Finished {
         self.process.take().expect("it was started").wait(STOP)
     }
 
-    /// The running process.
+    /// Returns the running process.
     pub fn process(&mut self) -> &mut Process {
         self.process.as_mut().expect("it runs")
     }
 
-    /// Its folder: the data directory, the log, what a test puts there.
+    /// Returns the temporary folder, which holds the data directory, the log and the test's own files.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    /// Its data directory.
+    /// Returns the data directory.
     pub fn data(&self) -> PathBuf {
         self.data.clone()
     }
 
-    /// Where MQ clients connect.
+    /// Returns the address of the MQ listener.
     pub fn mq(&self) -> SocketAddr {
         self.mq
     }
 
-    /// Where devices connect.
+    /// Returns the address of the device listener.
     pub fn devices(&self) -> SocketAddr {
         self.devices
     }
 
-    /// Where MQTT devices connect.
+    /// Returns the address of the MQTT listener.
     pub fn mqtt(&self) -> SocketAddr {
         self.protocols.expect("it was prepared with_protocols")[0]
     }
 
-    /// Where HTTP devices connect.
+    /// Returns the address of the HTTP device listener.
     pub fn http(&self) -> SocketAddr {
         self.protocols.expect("it was prepared with_protocols")[1]
     }
 
-    /// Where administration listens.
+    /// Returns the address of the admin listener.
     pub fn admin(&self) -> SocketAddr {
         self.admin
     }
 
-    /// The MQ listener in the form of MQSERVER.
+    /// Returns the MQ listener in `MQSERVER` format.
     pub fn server(&self, channel: &str) -> String {
         format!("{channel}/TCP/127.0.0.1({})", self.mq.port())
     }
 
-    /// How an application of the tests connects.
+    /// Returns the options for connecting an MQ client through `channel`.
     pub fn connect_options(&self, channel: &str) -> ConnectOptions {
         ConnectOptions::parse(&self.server(channel)).unwrap()
     }
 
-    /// The names of queue manager and gateway.
+    /// Returns the names of the queue manager and the gateway.
     pub fn names(&self) -> (&'static str, &'static str) {
         self.names
     }
 
-    /// A command of MQSC that is done; what runmqsc would say.
+    /// Runs an MQSC command that must succeed, and returns the text that runmqsc would print.
     #[track_caller]
     pub fn mqsc(&self, command: &str) -> String {
         let (text, failed) = self.try_mqsc(command);
@@ -262,7 +265,7 @@ impl Service {
         text
     }
 
-    /// A command of MQSC: what runmqsc would say, and whether it failed.
+    /// Runs an MQSC command. Returns the text that runmqsc would print, and whether the command failed.
     #[track_caller]
     pub fn try_mqsc(&self, command: &str) -> (String, bool) {
         let body = serde_json::json!({ "command": command }).to_string();
@@ -272,38 +275,38 @@ impl Service {
         (answer["text"].as_str().unwrap_or_default().to_owned(), answer["failed"] == true)
     }
 
-    /// How often it was started.
+    /// Returns the number of times that the service was started.
     pub fn starts(&self) -> u32 {
         self.starts
     }
 
-    /// All that all starts have logged.
+    /// Returns the combined log of all starts.
     pub fn log(&self) -> String {
         self.process.iter().for_each(Process::wait_for_log_writer);
         let log = std::fs::read(self.folder().join("gateway.log")).unwrap_or_default();
         String::from_utf8_lossy(&log).into_owned()
     }
 
-    /// Waits until the log contains this text.
+    /// Waits until the log contains `text`.
     #[track_caller]
     pub fn wait_until_logged(&self, text: &str) {
         wait::until(&format!("{text:?} in the log"), START, || self.log().contains(text).then_some(()));
     }
 
-    /// The problems that `status` lists, a line each.
+    /// Returns the problems that `status` lists, one per line.
     #[track_caller]
     pub fn problems(&self) -> String {
         let status = self.status();
         status["problems"].as_array().unwrap().iter().filter_map(Value::as_str).collect::<Vec<_>>().join("\n")
     }
 
-    /// Waits until `status` lists a problem with this text.
+    /// Waits until `status` lists a problem that contains `text`.
     #[track_caller]
     pub fn wait_until_problem(&self, text: &str) {
         wait::until(&format!("the problem {text:?}"), START, || self.problems().contains(text).then_some(()));
     }
 
-    /// The value of a metric, named with its labels.
+    /// Returns the value of a metric. `name` includes the labels.
     #[track_caller]
     pub fn metric(&self, name: &str) -> f64 {
         let (_, text) = self.get("/metrics");
@@ -311,13 +314,13 @@ impl Service {
         value.unwrap_or_else(|| panic!("no {name} in:\n{text}"))
     }
 
-    /// Status and body of a GET with the token; fails if nobody answers.
+    /// Sends an authenticated GET to the admin API, and returns the status and body. Panics on an I/O error.
     #[track_caller]
     pub fn get(&self, path: &str) -> (u16, String) {
         self.try_get(path).unwrap_or_else(|error| panic!("{path}: {error}"))
     }
 
-    /// Status and body of a GET with the token.
+    /// Like `get`, but returns I/O errors.
     pub fn try_get(&self, path: &str) -> std::io::Result<(u16, String)> {
         self.ask("GET", path, "")
     }
@@ -342,7 +345,7 @@ impl Service {
         status.zip(body).ok_or_else(|| std::io::Error::other(format!("no HTTP: {answer:?}")))
     }
 
-    /// `/status`.
+    /// Returns the response of `/status`.
     #[track_caller]
     pub fn status(&self) -> Value {
         let (status, body) = self.get("/status");
@@ -350,7 +353,7 @@ impl Service {
         serde_json::from_str(&body).unwrap()
     }
 
-    /// What status says of a source: `local`, `remote` or `outbox`.
+    /// Returns the status of the source of the given kind: `local`, `remote` or `outbox`.
     #[track_caller]
     pub fn source(&self, kind: &str) -> Value {
         let status = self.status();
@@ -358,13 +361,13 @@ impl Service {
         sources.iter().find(|source| source["kind"] == kind).unwrap().clone()
     }
 
-    /// Waits until a source is in this state.
+    /// Waits until the source of the given kind is in `state`.
     #[track_caller]
     pub fn wait_until_source(&self, kind: &str, state: &str) {
         self.wait_until_source_says(kind, state, "");
     }
 
-    /// The same, for a reason with this in it.
+    /// Waits until the source of the given kind is in `state`, with a reason that contains `reason`.
     #[track_caller]
     pub fn wait_until_source_says(&self, kind: &str, state: &str, reason: &str) {
         wait::until(&format!("{kind} {state} {reason}"), START, || {
@@ -374,14 +377,14 @@ impl Service {
         });
     }
 
-    /// A device of `/devices/NAME`, if it is known.
+    /// Returns the response of `/devices/NAME`, or `None` if the device is unknown.
     #[track_caller]
     pub fn device(&self, name: &str) -> Option<Value> {
         let (status, body) = self.get(&format!("/devices/{name}"));
         (status == 200).then(|| serde_json::from_str(&body).unwrap())
     }
 
-    /// The messages on a queue. Queues without any are not in the report.
+    /// Returns the depth of a queue. The status omits empty queues, so an unlisted queue has depth 0.
     #[track_caller]
     pub fn depth(&self, queue: &str) -> u64 {
         let status = self.status();
@@ -390,7 +393,8 @@ impl Service {
         found.and_then(|found| found["depth"].as_u64()).unwrap_or(0)
     }
 
-    /// Waits until the transmission queue is empty: all was handed to devices, or was dead-lettered.
+    /// Waits until the transmission queue is empty, so that every message was transferred to a device's queue
+    /// or dead-lettered.
     #[track_caller]
     pub fn wait_until_handed_over(&self) {
         // The depth omits the messages that the source is still transferring.
@@ -401,8 +405,9 @@ impl Service {
         });
     }
 
-    /// Makes the store allocate its bounded buffers, so that a later growth in memory means a leak: the 8 MiB cache of bodies,
-    /// and those that sled allocates at its first write to the index and to the history.
+    /// Makes the store allocate its bounded buffers, so that later memory growth indicates a leak. These are
+    /// the 8 MiB body cache, and the buffers that sled allocates on its first write to the index and to the
+    /// history.
     pub fn warm_up_store(&self) {
         let mut app = crate::linked::app(self);
         for _ in 0..600 {
@@ -415,7 +420,7 @@ impl Service {
         }
     }
 
-    /// Resident memory in KiB.
+    /// Returns the resident memory, in KiB.
     pub fn resident_kib(&mut self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.process().id())).unwrap();
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("VmRSS is there");
@@ -424,7 +429,7 @@ impl Service {
 }
 
 impl Drop for Service {
-    /// With `MQE_KEEP` a failed test leaves its folder, for those who look why.
+    /// Keeps the folder of a failed test for debugging, if `MQE_KEEP` is set.
     fn drop(&mut self) {
         if std::thread::panicking() && std::env::var_os("MQE_KEEP").is_some() {
             self.folder.disable_cleanup(true);
@@ -433,13 +438,15 @@ impl Drop for Service {
     }
 }
 
-/// An address on which nobody listens, below the ports that the system gives to outgoing connections: a client that
-/// tries again and again while the service is down could otherwise be given the service's own port, and meet itself.
+/// Returns an unused loopback address with a port below the ephemeral range.
+///
+/// With an ephemeral port, a client that keeps retrying while the service is down could be assigned the
+/// service's own port, and connect to itself.
 pub fn free_address() -> SocketAddr {
     const FIRST: u16 = 20_000;
     const COUNT: u16 = 12_000;
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    // Test programs that run at the same time begin at different places.
+    // Test processes that run concurrently start at different ports.
     let begin = u16::try_from(std::process::id().wrapping_mul(97) % u32::from(COUNT)).unwrap_or(0);
     let candidates = std::iter::from_fn(|| Some(NEXT.fetch_add(1, Ordering::Relaxed)));
     let mut free = candidates.take(usize::from(COUNT)).filter_map(|step| {

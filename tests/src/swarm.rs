@@ -1,5 +1,7 @@
-//! Devices that cost as little as can be, by the ten thousand, and the application that feeds them: for measuring the gateway.
-//! They are the protocol's own machine on a socket, and store nothing.
+//! Minimal devices, cheap enough to run by the ten thousand, and the application that puts their messages.
+//! They are used to measure the gateway.
+//!
+//! Each device is the protocol's state machine on a socket, and stores nothing.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -21,25 +23,25 @@ use crate::mq::persistent;
 use crate::service::Service;
 use crate::wait;
 
-/// Connections that put.
+/// The number of connections that put messages.
 pub const SENDERS: usize = 4;
-/// Messages that each of them sends before it waits for their acknowledgement.
+/// The number of messages that a sender puts before it waits for their acknowledgement.
 pub const PIPELINE: usize = 64;
 const TIME: Duration = Duration::from_secs(120);
 
-/// One thread for all clients, and as many descriptors as the system gives.
+/// Returns a single-threaded runtime for all clients, and raises the file descriptor limit to its maximum.
 pub fn runtime() -> Runtime {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
     Builder::new_current_thread().enable_all().build().unwrap()
 }
 
-/// The name of a device.
+/// Returns the name of the device with this number.
 pub fn name(number: usize) -> String {
     format!("DEV{number:07}")
 }
 
-/// Does something for all items, so many at a time.
+/// Runs `work` for every item, with at most `at_a_time` running concurrently.
 pub async fn each<T: Send + 'static, R: Send + 'static, F: Future<Output = R> + Send>(
     items: impl IntoIterator<Item = T>,
     at_a_time: usize,
@@ -61,12 +63,13 @@ pub async fn each<T: Send + 'static, R: Send + 'static, F: Future<Output = R> + 
     tokio::time::timeout(TIME, all).await.expect("all are done in time").into_iter().flatten().collect()
 }
 
-/// The devices of one sender, round robin, in the order in which their messages are sent.
+/// Returns the destination device of each message of one sender, in sending order. Its devices are served
+/// round robin.
 pub fn share(devices: &[usize], sender: usize, messages: usize) -> Vec<usize> {
     devices.iter().copied().skip(sender).step_by(SENDERS).collect::<Vec<_>>().repeat(messages)
 }
 
-/// Puts so many messages for each device, persistent; returns when all are in the devices' own queues.
+/// Puts `messages` persistent messages for each device, and waits until all are on the devices' own queues.
 pub async fn feed(service: &Service, devices: &[usize], messages: usize, bytes: usize) {
     let (options, body) = (service.connect_options("DEV.APP.SVRCONN"), Bytes::from(vec![b'x'; bytes]));
     let senders =
@@ -87,12 +90,12 @@ pub async fn feed(service: &Service, devices: &[usize], messages: usize, bytes: 
         app.disconnect().await.unwrap();
     })
     .await;
-    // Not by the status, which looks at every device.
+    // Use MQSC instead of `status`, which visits every device.
     let is_empty = || service.mqsc("DISPLAY QLOCAL(GATE1) CURDEPTH").contains("CURDEPTH(0)");
     wait::until("an empty transmission queue", TIME, || is_empty().then_some(()));
 }
 
-/// Each device connects, takes and confirms so many messages, and leaves.
+/// Makes each device connect, receive and confirm `messages` messages, and disconnect.
 pub async fn drain(devices: Vec<Lean>, at_a_time: usize, messages: usize) -> Vec<Lean> {
     each(devices, at_a_time, move |mut device| async move {
         device.take(messages, || {}).await;
@@ -102,7 +105,7 @@ pub async fn drain(devices: Vec<Lean>, at_a_time: usize, messages: usize) -> Vec
     .await
 }
 
-/// Each device takes and confirms so many messages, and stays connected.
+/// Makes each device receive and confirm `messages` messages, and stay connected.
 pub async fn take(devices: Vec<Lean>, at_a_time: usize, messages: usize) -> Vec<Lean> {
     each(devices, at_a_time, move |mut device| async move {
         device.take(messages, || {}).await;
@@ -111,7 +114,7 @@ pub async fn take(devices: Vec<Lean>, at_a_time: usize, messages: usize) -> Vec<
     .await
 }
 
-/// All connect at once, take so many messages, and stay with a GET that waits.
+/// Makes all devices connect at once, receive `messages` messages, and stay connected with a pending GET.
 pub async fn stay(devices: Vec<Lean>, messages: usize) -> Vec<Lean> {
     let all = devices.len();
     each(devices, all, move |mut device| async move {
@@ -123,8 +126,8 @@ pub async fn stay(devices: Vec<Lean>, messages: usize) -> Vec<Lean> {
     .await
 }
 
-/// All connect at once, and then all ask for their backlog as fast as they can. Gives the least that a device had got when
-/// the first one had got all.
+/// Measures fairness. All devices connect at once, and then receive their backlog as fast as they can.
+/// Returns the lowest count that any device had received when the first one finished.
 pub async fn race(devices: Vec<Lean>, backlog: usize) -> usize {
     let all = devices.len();
     let connected = take(devices, all, 0);
@@ -144,27 +147,27 @@ pub async fn race(devices: Vec<Lean>, backlog: usize) -> usize {
     *least.get().unwrap()
 }
 
-/// A device.
+/// A minimal device without a store.
 #[derive(Debug)]
 pub struct Lean {
     gateway: SocketAddr,
     machine: Box<Device>,
     stream: Option<Box<dyn Transport>>,
-    /// Set if it connects over TLS.
+    /// The TLS settings, if the device connects over TLS.
     pub tls: Option<Secure>,
 }
 
-/// How a client uses TLS.
+/// The TLS settings of a client.
 #[derive(Debug, Clone)]
 pub struct Secure {
-    /// Its certificates.
+    /// The connector, which holds the certificates.
     pub connector: Connector,
-    /// Whether it resumes sessions.
+    /// Whether the client resumes TLS sessions.
     pub resumes: bool,
 }
 
 impl Lean {
-    /// Devices with new stores, which ask for so many messages at once.
+    /// Creates new devices that each request up to `window_messages` messages at a time.
     pub fn many(service: &Service, numbers: &[usize], window_messages: u32) -> Vec<Self> {
         let new = |number: &usize| {
             let defaults = DeviceSettings::new(name(*number).parse().unwrap());
@@ -176,14 +179,15 @@ impl Lean {
         numbers.iter().map(new).collect()
     }
 
-    /// Takes one message, and returns the time from its arrival to the response to its confirm.
+    /// Receives one message, and returns the time from its arrival to the response to its confirm.
     pub async fn time_confirm(&mut self) -> Duration {
         let arrived = OnceLock::new();
         self.take(1, || arrived.set(Instant::now()).unwrap()).await;
         arrived.get().unwrap().elapsed()
     }
 
-    /// Connects if it has to, and returns when so many messages have come and their confirms are answered.
+    /// Connects if necessary, and returns once `messages` messages have arrived and their confirms are
+    /// acknowledged.
     async fn take(&mut self, mut messages: usize, came: impl Fn()) {
         loop {
             if self.stream.is_none() {
@@ -229,7 +233,7 @@ impl Lean {
     }
 }
 
-/// A connection on which nothing waits for more bytes.
+/// Connects with `TCP_NODELAY`, over TLS if `tls` is given.
 pub async fn connect(address: SocketAddr, tls: Option<&Secure>) -> Box<dyn Transport> {
     let stream = TcpStream::connect(address).await.unwrap();
     stream.set_nodelay(true).unwrap();
@@ -244,7 +248,8 @@ pub async fn connect(address: SocketAddr, tls: Option<&Secure>) -> Box<dyn Trans
     Box::new(Box::pin(handshake).await.unwrap())
 }
 
-/// Hands over the next bytes; false at the end. Those who wait hold no buffer.
+/// Passes the next bytes to `take`, and returns `false` at the end of the stream. No buffer is held while
+/// waiting.
 pub async fn read(stream: &mut impl Transport, mut take: impl FnMut(&[u8])) -> bool {
     std::future::poll_fn(|cx| {
         let mut room = [const { std::mem::MaybeUninit::uninit() }; 32 * 1024];

@@ -1,8 +1,9 @@
-//! Rules of the house that a program can hold, over the files of the workspace: data in, a list of what is wrong out.
-//! `tests/tidy.rs` runs them on the workspace; here each is shown a planted violation.
+//! Project conventions that can be checked automatically. Each check takes the workspace's files and returns
+//! a list of violations. `tests/tidy.rs` runs them on the workspace, and the unit tests here run each on a
+//! planted violation.
 //!
-//! What they mean is in the project's documents; why a rule is there stands beside it. Whatever clippy or rustc can
-//! say (`unsafe`, `unwrap`, missing documentation) is left to them.
+//! The project's documents describe the rules. Anything that clippy or rustc can check (`unsafe`, `unwrap`,
+//! missing documentation) is left to them.
 
 mod layers;
 mod links;
@@ -18,7 +19,7 @@ pub use rust::{Path, Source};
 pub use text::{machine_paths, openings_and_lengths, placeholders};
 pub use tree::{File, read_tree};
 
-/// Everything that is wrong, each as `file:line: what`.
+/// Runs all checks, and returns each violation as `file:line: message`.
 pub fn problems(files: &[File]) -> Vec<String> {
     let members = members(files);
     let mut problems = manifests(&members);

@@ -1,4 +1,4 @@
-//! A CA with certificates for services, clients and devices.
+//! A test CA that issues certificates for services, clients and devices.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -16,7 +16,7 @@ pub const PASSWORD: &str = "store-password";
 /// A directory with `ca.pem`, `server.pem`, `server.key` and an empty `crl.pem`.
 #[derive(Debug)]
 pub struct Pki {
-    /// Issues further certificates into the directory.
+    /// The CA, which can issue further certificates into the directory.
     pub ca: Authority,
     folder: TempDir,
 }
@@ -32,17 +32,17 @@ impl Default for Pki {
 }
 
 impl Pki {
-    /// The directory.
+    /// Returns the directory that holds the files.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    /// A file in the directory.
+    /// Returns the path of a file in the directory.
     pub fn file(&self, name: &str) -> PathBuf {
         self.folder().join(name)
     }
 
-    /// A `[tls]` section that uses the server's certificate and trusts the CA in both directions.
+    /// Returns a `[tls]` section that uses the server's certificate and trusts the CA in both directions.
     pub fn section(&self) -> String {
         let folder = self.folder().display();
         format!(
@@ -56,12 +56,12 @@ impl Pki {
         Connector::new(self.ca.client(name).unwrap()).unwrap()
     }
 
-    /// A connector that trusts the CA and has no certificate.
+    /// Returns a connector that trusts the CA and presents no certificate.
     pub fn anonymous(&self) -> Connector {
         Connector::new(Files::default().with_ca(self.ca.ca_file())).unwrap()
     }
 
-    /// Runs a program in the directory, with arguments that are separated by spaces.
+    /// Runs a program in the directory, with space-separated arguments.
     #[track_caller]
     pub fn run(&self, program: &str, args: &str) -> process::Finished {
         let mut command = Command::new(program);
@@ -70,7 +70,8 @@ impl Pki {
         Process::run("program", command, process::folder().path(), Duration::from_secs(120))
     }
 
-    /// Returns the options with which IBM's Java classes use a cipher suite, trust the CA, and present `identity` if given.
+    /// Returns the options with which IBM's Java classes use a cipher suite, trust the CA, and present
+    /// `identity` if given.
     #[track_caller]
     pub fn java_options(&self, suite: &str, identity: Option<&str>) -> Vec<String> {
         let trust = self.file("trust.p12");

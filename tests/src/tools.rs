@@ -1,14 +1,14 @@
-//! What a test needs from outside of the workspace, and how long it may take.
+//! Finds the external programs that tests need, reports skips, and selects short or full counts.
 
 use std::io::Write;
 use std::path::PathBuf;
 
-/// Whether the full counts are wanted (`MQE_TESTS=full`).
+/// Returns `true` if `MQE_TESTS=full` is set.
 pub fn full() -> bool {
     std::env::var("MQE_TESTS").is_ok_and(|tests| tests == "full")
 }
 
-/// The full count, or the short one.
+/// Returns `full_count` if `MQE_TESTS=full` is set, and `short_count` otherwise.
 pub fn count<T>(full_count: T, short_count: T) -> T {
     if full() { full_count } else { short_count }
 }
@@ -24,7 +24,8 @@ pub fn program(name: &str) -> Option<PathBuf> {
     found
 }
 
-/// Reports that the current test is skipped because something is missing. If `CI` is set, the test fails instead.
+/// Reports that the current test is skipped because something is missing. If `CI` is set, the test fails
+/// instead.
 #[track_caller]
 pub fn missing(what: &str) {
     let is_ci = std::env::var("CI").is_ok_and(|value| !["", "0", "false"].contains(&value.as_str()));

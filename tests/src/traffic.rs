@@ -1,4 +1,5 @@
-//! Applications with a ledger: MQ clients that put and get, and devices, through whatever happens to the service.
+//! Workloads that record to a ledger: MQ clients that put and get, and devices. They keep running through
+//! failures and restarts of the service.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -16,23 +17,23 @@ use tokio::task::JoinHandle as Task;
 use crate::ledger::{Ledger, Put, message};
 use crate::mq::{Mq, persistent};
 
-/// A device looks whether it shall end so often.
+/// The interval at which a worker checks whether to stop, and retries after a failure.
 const LOOK: Duration = Duration::from_millis(50);
-/// What a device may still need to be told that all it confirmed is confirmed.
+/// The time that a stopping device may wait for its outstanding acknowledgements.
 const SETTLE: Duration = Duration::from_secs(30);
 
-/// How a unit of work ended.
+/// The outcome of a unit of work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// Committed.
+    /// The unit of work was committed.
     Done,
-    /// There is no room (2192).
+    /// The store is full (reason 2192).
     Full,
-    /// The connection is gone, or cannot be had.
+    /// The connection was lost or could not be opened.
     Broken,
 }
 
-/// A connection with a queue open, made when it is needed.
+/// A connection with an open queue, established on demand.
 #[derive(Debug)]
 struct Open {
     options: ConnectOptions,
@@ -63,7 +64,8 @@ pub struct Putter {
 }
 
 impl Putter {
-    /// For `queue` at `queue_manager`, which may be blank; the sequence names its messages.
+    /// Creates a putter for `queue` on `queue_manager`, which may be blank. Its messages are named after
+    /// `sequence`.
     pub fn new(
         options: &ConnectOptions,
         (queue, queue_manager): (&str, &str),
@@ -84,7 +86,8 @@ impl Putter {
         }
     }
 
-    /// Puts messages of these sizes: one outside of a unit of work, several in one.
+    /// Puts one message for each size. Several are put in one unit of work, and a single one outside of
+    /// syncpoint.
     #[track_caller]
     pub fn put(&mut self, sizes: &[usize]) -> Outcome {
         let alone = sizes.len() == 1;
@@ -119,7 +122,7 @@ impl Putter {
         outcome
     }
 
-    /// Puts again and again until it is told to end; sizes come from `sizes`, and are used in turn.
+    /// Spawns a thread that puts until `until` is set, cycling through `sizes`.
     pub fn run(mut self, until: &Arc<AtomicBool>, sizes: Vec<Vec<usize>>) -> JoinHandle<()> {
         let until = Arc::clone(until);
         std::thread::spawn(move || {
@@ -143,7 +146,7 @@ pub struct Getter {
 }
 
 impl Getter {
-    /// For a queue.
+    /// Creates a getter for `queue`.
     pub fn new(options: &ConnectOptions, queue: &str, ledger: &Arc<Ledger>) -> Self {
         let open = Open {
             options: options.clone(),
@@ -155,7 +158,7 @@ impl Getter {
         Self { open, ledger: Arc::clone(ledger) }
     }
 
-    /// Gets up to so many messages and commits; how many, none if the connection broke.
+    /// Gets up to `most` messages and commits. Returns their number, or `None` if the connection broke.
     #[track_caller]
     pub fn get(&mut self, most: usize, wait: Duration) -> Option<usize> {
         let outcome = self.try_get(most, wait);
@@ -187,7 +190,7 @@ impl Getter {
         committed.ok().map(|()| all.len())
     }
 
-    /// Gets again and again until it is told to end.
+    /// Spawns a thread that gets until `until` is set.
     pub fn run(mut self, until: &Arc<AtomicBool>, most: usize) -> JoinHandle<Self> {
         let until = Arc::clone(until);
         std::thread::spawn(move || {
@@ -201,7 +204,7 @@ impl Getter {
     }
 }
 
-/// Whether the call failed with its connection, or because that ends.
+/// Returns `true` if the call failed because the connection broke or is shutting down.
 fn is_broken(error: &ClientError) -> bool {
     error.is_broken()
         || matches!(
@@ -210,7 +213,8 @@ fn is_broken(error: &ClientError) -> bool {
         )
 }
 
-/// Devices with durable stores in memory: they go on where they were when they are started again.
+/// A set of devices with in-memory stores. The stores outlive a stop, so a restarted device resumes where it
+/// left off.
 #[derive(Debug)]
 pub struct Devices {
     runtime: Runtime,
@@ -222,7 +226,7 @@ pub struct Devices {
 }
 
 impl Devices {
-    /// Devices that are not there yet.
+    /// Creates the devices without starting them.
     pub fn new(gateway: impl ToString, names: &[String], ledger: &Arc<Ledger>) -> Self {
         let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         Self {
@@ -235,7 +239,8 @@ impl Devices {
         }
     }
 
-    /// All connect, take what comes, and each puts so many messages of this size to the queue.
+    /// Starts all devices. Each puts `puts` messages of `size` bytes to `queue`, and receives messages until
+    /// it is stopped.
     pub fn start(&mut self, queue: &str, puts: u64, size: usize) {
         self.stop.send_replace(false);
         for (name, (disk, number)) in &mut self.disks {
@@ -252,7 +257,7 @@ impl Devices {
         }
     }
 
-    /// All end in order, and have answers to all that they confirmed and put.
+    /// Stops all devices gracefully, after all their confirms and puts are acknowledged.
     #[track_caller]
     pub fn stop(&mut self) {
         self.stop.send_replace(true);
@@ -291,7 +296,7 @@ async fn play(
     assert!(device.close(SETTLE).await.unwrap(), "{name} is not settled: {status:?}");
 }
 
-/// What the gateway has answered of what was put: it is taken in the order in which it was put.
+/// Records the puts that the gateway has acknowledged. Acknowledgements arrive in put order.
 fn note_taken(device: &Device, kept: &mut VecDeque<String>, ledger: &Ledger) {
     let taken = kept.len().saturating_sub(device.status().open_puts);
     for name in kept.drain(..taken) {

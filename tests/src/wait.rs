@@ -1,11 +1,11 @@
-//! Waiting for a condition: with a deadline, and never for a fixed time.
+//! Waits for conditions by polling with a deadline, instead of sleeping for a fixed time.
 
 use std::time::{Duration, Instant};
 
-/// Between two looks at a condition.
+/// The interval between two checks of a condition.
 const STEP: Duration = Duration::from_millis(5);
 
-/// Looks until the condition gives something; fails with what was waited for when the deadline is over.
+/// Polls `condition` until it returns `Some`. Panics with the description `what` if `within` elapses first.
 #[track_caller]
 pub fn until<T>(what: &str, within: Duration, mut condition: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + within;
@@ -18,7 +18,8 @@ pub fn until<T>(what: &str, within: Duration, mut condition: impl FnMut() -> Opt
     }
 }
 
-/// Sleeps, to space out polls or to inject a fault at a random moment. Never use it to wait for something to happen.
+/// Sleeps, to space out polls or to inject a fault at a random moment. Never use it to wait for something to
+/// happen.
 pub fn pause(span: Duration) {
     let deadline = Instant::now() + span;
     while let Some(rest) = deadline.checked_duration_since(Instant::now()).filter(|rest| !rest.is_zero()) {

@@ -1,7 +1,10 @@
-//! What a user would pick instead of the gateway, started here, each with a client as lean as the gateway's: mosquitto
-//! (MQTT 3.1.1, QoS 1, sessions that outlive their connection) and NATS (JetStream, a work queue in files, a consumer a device).
-//! Both acknowledge before anything is synced. Client libraries would measure themselves too: these write the few packets
-//! by hand, and as many in one write as they can.
+//! Runs the brokers that the gateway is compared with, using clients as minimal as the gateway's:
+//!
+//! - mosquitto, with MQTT 3.1.1, QoS 1 and persistent sessions.
+//! - NATS JetStream, with a file-based work queue and one consumer per device.
+//!
+//! Both acknowledge before anything is synced. A client library would add its own overhead, so these clients
+//! encode the few packets by hand, and send as many as possible in one write.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -17,7 +20,7 @@ use mq_client::Transport;
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt;
 
-/// First bytes of MQTT's packets (MQTT 3.1.1, 2.2).
+/// The first bytes of MQTT packets (MQTT 3.1.1, section 2.2).
 const CONNECT: u8 = 0x10;
 const CONNACK: u8 = 0x20;
 const PUBLISH_QOS_1: u8 = 0x32;
@@ -33,7 +36,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// Of the program, and of its Debian package.
+    /// Returns the name of the program, which is also that of its Debian package.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Mosquitto => "mosquitto",
@@ -47,7 +50,8 @@ impl Kind {
         folders.map(|folder| folder.join(self.name())).find(|file| file.is_file())
     }
 
-    /// Starts it, if it is there or may be installed. `more` is added to its configuration.
+    /// Starts the broker, installing it first if `install` is set. Returns `None` if it is unavailable.
+    /// `more` is appended to its configuration.
     pub(crate) async fn start(self, install: bool, more: &str) -> Option<(Broker, (Process, TempDir))> {
         if install && self.program().is_none() {
             Command::new("apt-get")
@@ -58,7 +62,8 @@ impl Kind {
         let (folder, address) = (process::folder(), free_address());
         let (data, port) = (folder.path().display(), address.port());
         let config = match self {
-            // `user` counts only for root, who would else become one who cannot write to the folder.
+            // `user` only matters when run as root. Without it, mosquitto switches to a user that cannot
+            // write to the folder.
             Self::Mosquitto => format!(
                 "listener {port} 127.0.0.1\nallow_anonymous true\npersistence true\npersistence_location {data}/\n\
                  max_queued_messages 0\nset_tcp_nodelay true\nconnection_messages false\nuser root\n"
@@ -85,12 +90,12 @@ impl Kind {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Broker {
     pub(crate) kind: Kind,
-    /// Any MQTT server passes for mosquitto here.
+    /// The broker's address. With `Kind::Mosquitto`, this can be any MQTT server.
     pub(crate) address: SocketAddr,
 }
 
 impl Broker {
-    /// From now on it keeps what comes for the device.
+    /// Creates the device's subscription or consumer, so that the broker stores messages for it.
     pub(crate) async fn register(self, device: usize) {
         let name = name(device);
         match self.kind {
@@ -111,7 +116,8 @@ impl Broker {
         }
     }
 
-    /// One sender: a message for each of these, all acknowledged.
+    /// Publishes one message for each entry of `devices` on a single connection, and waits for all
+    /// acknowledgements.
     pub(crate) async fn feed(self, devices: Vec<usize>, bytes: usize) {
         let (sender, body) = (format!("sender{}", devices[0]), vec![b'x'; bytes]);
         let mut client = self.connect(&sender).await;
@@ -134,7 +140,7 @@ impl Broker {
         }
     }
 
-    /// A device publishes so many messages at QoS 1, with up to `window` of them unacknowledged.
+    /// Publishes `messages` messages as a device at QoS 1, with up to `window` of them unacknowledged.
     pub(crate) async fn publish(self, device: usize, (messages, window): (u16, u16), bytes: usize) {
         let (name, body) = (name(device), vec![b'x'; bytes]);
         let (mut client, topic) =
@@ -150,8 +156,8 @@ impl Broker {
         client.mqtt_leave().await;
     }
 
-    /// Leaves an offline subscriber for what devices publish, so that the broker has to keep it as a queue does. It replaces
-    /// the last one and its messages.
+    /// Creates an offline subscriber for the devices' messages, so that the broker must store them as a queue
+    /// would. Discards the previous subscriber and its messages.
     pub(crate) async fn collect(self) {
         let mut client = Client::on(swarm::connect(self.address, None).await);
         client.mqtt_log_in("collector", true).await;
@@ -167,12 +173,13 @@ impl Broker {
         client
     }
 
-    /// A device connects, takes so many messages, and leaves when the broker has seen their acknowledgements.
+    /// Connects as a device, receives `messages` messages, and disconnects once the broker has processed the
+    /// acknowledgements.
     pub(crate) async fn drain(self, device: usize, messages: usize) {
         self.drain_over(swarm::connect(self.address, None).await, device, messages).await;
     }
 
-    /// The same on a connection that the caller has made.
+    /// Like `drain`, but on an existing connection.
     pub(crate) async fn drain_over(self, stream: Box<dyn Transport>, device: usize, messages: usize) {
         let name = name(device);
         let mut client = self.log_in(stream, &name).await;
@@ -214,7 +221,7 @@ impl Broker {
     }
 }
 
-/// What is sent is gathered until the client has to wait.
+/// A broker client. Output is buffered until the client has to wait for input.
 pub(crate) struct Client {
     stream: Box<dyn Transport>,
     input: BytesMut,
@@ -227,7 +234,7 @@ impl Client {
     }
 
     async fn mqtt_log_in(&mut self, name: &str, clean: bool) {
-        // Level 4, and ten minutes of keep-alive.
+        // Protocol level 4, and a keep-alive of ten minutes.
         self.mqtt_send(
             CONNECT,
             &[&string("MQTT"), &[4, u8::from(clean) << 1], &600_u16.to_be_bytes(), &string(name)],
@@ -273,7 +280,7 @@ impl Client {
         self.output.put_slice(b"\r\n");
     }
 
-    /// The next message; gives where to reply to it.
+    /// Receives the next message, and returns its reply subject.
     async fn nats_receive(&mut self) -> String {
         loop {
             let Some(end) = self.input.iter().position(|byte| *byte == b'\n') else {

@@ -1,19 +1,22 @@
-//! Devices by the ten thousand, against the targets in benchmarks.md. What is compared takes turns in one run; figures are
-//! medians. Nothing is asserted of them.
+//! Measures the gateway with tens of thousands of devices, against the targets in benchmarks.md. Compared
+//! variants alternate within one run, and the results are medians. Asserts no timings.
 //!
 //! `cargo bench -p integration-tests --bench devices [-- [short] [install] [PART]...]`
 //!
-//! - `brokers`: messages for offline devices go in and are drained, beside mosquitto and NATS. `install` lets it fetch
-//!   their Debian packages.
-//! - `mqtt`: the same MQTT client against the gateway and mosquitto, and memory of a connected MQTT device.
-//! - `idle`: memory of a connected device.
-//! - `storm`: all devices at once against 50 at a time; and how evenly they are served.
-//! - `curve`: what a message costs among 1,000 to 1,000,000 registered devices.
-//! - `tls`: mutual TLS against plain connections and against mosquitto, a storm of handshakes, and memory.
-//! - `ordeal`, only if named: a fleet with all faults, the service killed five times; report and chart.
-//! - `mixed`, only if named: the same with native, MQTT and HTTP devices.
+//! - `brokers`: puts and then drains messages for offline devices, compared with mosquitto and NATS.
+//!   `install` allows it to fetch their Debian packages.
+//! - `mqtt`: one MQTT client against both the gateway and mosquitto, and the memory per connected MQTT
+//!   device.
+//! - `idle`: the memory per connected device.
+//! - `storm`: all devices at once compared with 50 at a time, and how fairly they are served.
+//! - `curve`: the cost of a message with 1,000 to 1,000,000 registered devices.
+//! - `tls`: mutual TLS compared with plain connections and with mosquitto, a handshake storm, and memory.
+//! - `ordeal`, only if named: a stress test with all faults and five kills of the gateway. Writes a report
+//!   and a chart.
+//! - `mixed`, only if named: the stress test with native, MQTT and HTTP devices.
 //!
-//! `short` has a tenth of the devices. Data is in the folder for temporary files (`TMPDIR`); one in memory proves nothing.
+//! `short` uses a tenth of the devices. The data is under `TMPDIR`, which must be on a disk for the results
+//! to be meaningful.
 
 #![expect(clippy::unwrap_used, reason = "a bench stops at the first surprise")]
 
@@ -33,7 +36,7 @@ use integration_tests::{ordeal, wait};
 
 const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
 const PARTS: [&str; 8] = ["brokers", "mqtt", "mixed", "idle", "storm", "curve", "tls", "ordeal"];
-/// Of a device in a round.
+/// The number of messages per device in a round.
 const MESSAGES: usize = 10;
 const BYTES: usize = 1024;
 const AT_A_TIME: usize = 50;
@@ -71,7 +74,7 @@ fn main() {
     }
 }
 
-/// A service, its process, and devices that have been there once.
+/// Starts a service and connects each device once. Returns the service, its process id and the devices.
 async fn fleet(numbers: &[usize]) -> (Service, u32, Vec<Lean>) {
     let mut service = Service::start(GATEWAY);
     let devices = swarm::drain(Lean::many(&service, numbers, WINDOW), AT_A_TIME, 0).await;
@@ -103,7 +106,8 @@ async fn beside_brokers(count: usize, install: bool) {
         devices = ours[1].time(id, swarm::drain(devices, AT_A_TIME, MESSAGES)).await;
         for (broker, (process, _), [ingest, drain]) in &mut others {
             let broker = *broker;
-            // Its drain takes ten times as long as all else, and it tidies up into the next one's turn.
+            // Run NATS only in the last round. Its drain takes ten times as long as everything else, and its
+            // cleanup would overlap the next measurement.
             if broker.kind == Kind::Nats && round < rounds {
                 continue;
             }
@@ -148,16 +152,16 @@ async fn idle(count: usize) {
     );
 }
 
-/// Returns the KiB per connected device: when calm, and at the peak.
+/// Returns the memory per connected device in KiB, when idle and at the peak.
 async fn idle_memory(service: &mut Service, numbers: &[usize], devices: Vec<Lean>) -> [f64; 2] {
     let count = numbers.len();
     swarm::feed(service, numbers, 1, BYTES).await;
-    // A new process has no freed memory in which connections could hide.
+    // Restart, because the old process has freed memory that connections could reuse without being measured.
     service.stop().succeeded();
     service.restart();
     let before = service.resident_kib() as f64;
     let _connected = swarm::stay(devices, 1).await;
-    // The allocator gives back within ten seconds what the rush has left.
+    // The allocator returns the memory freed after the connection storm within ten seconds.
     wait::pause(Duration::from_secs(12));
     assert_eq!(service.status()["device_connections"], count);
     [service.resident_kib(), service.process().peak_kib()].map(|kib| (kib as f64 - before) / count as f64)
@@ -178,7 +182,7 @@ async fn storm(count: usize) {
     println!("{}", paced.row(&format!("{AT_A_TIME} at a time"), all));
     println!("{}; {ratio:.2} x the time; {}", storm.row("all at once", all), budget(ratio <= 1.5, "1.5 x"));
 
-    // A backlog of one window would be over with the first answer.
+    // A backlog of one window would be delivered by the first response.
     let backlog = 2 * MESSAGES;
     swarm::feed(&service, &numbers, backlog, BYTES).await;
     let least = swarm::race(Lean::many(&service, &numbers, 2), backlog).await;
@@ -219,13 +223,13 @@ async fn curve(active: usize) {
     println!("  at worst {worst:.2} x; {}", budget(worst <= 2.0, "2 x"));
 }
 
-/// A service that knows so many devices.
+/// Starts a service with `count` registered devices.
 fn registered(count: usize) -> Service {
     let names: Vec<String> = (0..count).map(swarm::name).collect();
     let mut service = Service::prepare(GATEWAY).with_config(&format!("[devices]\nlisted = {names:?}\n"));
     service.restart();
     service.stop().succeeded();
-    // They are in the store now; the list would only take memory.
+    // The devices are in the store by now, and keeping the list would only use memory.
     std::fs::write(service.config_file(), "").unwrap();
     let begun = Instant::now();
     service.restart();

@@ -1,4 +1,5 @@
-//! The same MQTT 3.1.1 client against the gateway and against mosquitto, at QoS 1. Only the gateway syncs.
+//! Runs one MQTT 3.1.1 client against both the gateway and mosquitto, at QoS 1. Only the gateway syncs to
+//! disk.
 
 use std::time::Duration;
 
@@ -9,10 +10,11 @@ use integration_tests::wait;
 use crate::brokers::{Broker, Kind};
 use crate::{AT_A_TIME, BYTES, GATEWAY, MESSAGES, ROUNDS, Rounds, budget};
 
-/// What each publisher sends in a round, and how many of them may be unacknowledged: the default of mosquitto's client.
+/// The number of messages that each publisher sends in a round, and its window. The window is the default of
+/// mosquitto's client.
 const PUBLISHED: (u16, u16) = (100, 20);
 
-/// `part` divides the numbers of devices.
+/// Runs the MQTT benchmarks, with the device counts divided by `part`.
 pub(crate) async fn run(part: usize, install: bool) {
     beside_mosquitto(2_000 / part, 200 / part, install).await;
     idle(10_000 / part).await;
@@ -86,7 +88,7 @@ async fn idle(count: usize) {
         gateway.subscribe(&name, &format!("devices/{name}/in/#")).await
     };
     let _connected = swarm::each(0..count, 10 * AT_A_TIME, subscribe).await;
-    // The allocator gives back within ten seconds what the rush has left.
+    // The allocator returns the memory freed after the connection storm within ten seconds.
     wait::pause(Duration::from_secs(12));
     assert_eq!(service.status()["device_connections"], count);
     let each = (service.resident_kib() as f64 - before) / count as f64;

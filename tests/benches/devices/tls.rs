@@ -1,4 +1,5 @@
-//! What mutual TLS 1.3 costs: on established connections, per handshake beside mosquitto, in a reconnection storm, and in memory.
+//! Measures the cost of mutual TLS 1.3: on established connections, per handshake compared with mosquitto, in
+//! a reconnection storm, and in memory.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,7 +11,7 @@ use integration_tests::tls::Pki;
 use crate::brokers::Kind;
 use crate::{AT_A_TIME, BYTES, GATEWAY, MESSAGES, ROUNDS, Rounds, WINDOW, budget, fleet, idle_memory};
 
-/// The pause between two confirms whose time is measured.
+/// The pause between two timed confirms.
 const PROBE_PAUSE: Duration = Duration::from_millis(1);
 const PROBE_BACKLOG: usize = 5_000;
 
@@ -78,7 +79,7 @@ async fn handshakes(
     let set_resumes = |devices: &mut [Lean], resumes| {
         devices.iter_mut().filter_map(|device| device.tls.as_mut()).for_each(|tls| tls.resumes = resumes);
     };
-    // Each device gets its first ticket.
+    // Connect once, so that each device receives its first session ticket.
     set_resumes(&mut devices, true);
     devices = swarm::drain(devices, AT_A_TIME, 0).await;
     for _ in 0..3 {
@@ -111,7 +112,8 @@ async fn handshakes(
     devices
 }
 
-/// One connected device confirms messages, first alone and then while all others run full handshakes at once.
+/// Times the confirms of one connected device, first alone and then while all other devices run full
+/// handshakes at once.
 async fn storm(service: &Service, (number, mut probe): (usize, Lean), mut devices: Vec<Lean>) -> Vec<Lean> {
     let (count, mut quiet, mut stormy) = (devices.len(), Vec::new(), Vec::new());
     let mut confirm = async |times: &mut Vec<Duration>| {
@@ -126,7 +128,7 @@ async fn storm(service: &Service, (number, mut probe): (usize, Lean), mut device
         }
         let begun = Instant::now();
         let crowd = std::thread::spawn(move || {
-            // Real devices do not take the gateway's processors.
+            // Lower the priority, because production devices do not compete for the gateway's CPUs.
             rustix::process::nice(19).unwrap();
             swarm::runtime().block_on(swarm::drain(devices, count, 0))
         });

@@ -1,7 +1,7 @@
-//! Measures that compare this build with another, named by `MQE_BASELINE=PROGRAM`, in alternating turns of one run. Without the
-//! variable only this build is measured.
+//! Benchmarks that compare this build with a baseline binary, named by `MQE_BASELINE=PROGRAM`, in alternating
+//! rounds of one run. Without the variable, only this build is measured.
 //!
-//! | Argument | Measure |
+//! | Argument | Measurement |
 //! |---|---|
 //! | `baseline` | MQPUT to device confirm, with synchronous and with asynchronous puts |
 //! | `slow-link` | A remote source and its outbox at a round trip of 20 ms |
@@ -24,17 +24,18 @@ use crate::{APPLICATIONS, Applications, BODY_BYTES, DEVICES, GATEWAY, TIME};
 use crate::{confirmed, first, fleet, put_all, stream};
 
 const TURNS: usize = 7;
-/// Messages of each application in a turn.
+/// The number of messages per application in a round.
 const TURN_MESSAGES: usize = 4_000;
 const ROUND_TRIP: Duration = Duration::from_millis(20);
 const SLOW_TURNS: usize = 3;
-/// Messages of a turn over the slow link, for this build and the baseline: each takes about two seconds.
+/// The number of messages per round over the slow link, for this build and for the baseline. Each round takes
+/// about two seconds.
 const SLOW_MESSAGES: [usize; 2] = [1_000, 100];
 const PUT_EVERY: Duration = Duration::from_millis(1);
 const PACED_MESSAGES: usize = 3_000;
 const PACED_TURNS: usize = 3;
 
-/// Runs the measures that the arguments name, and returns whether there were any.
+/// Runs the benchmarks that the arguments name, and returns whether there were any.
 pub(crate) fn run_selected(runtime: &Runtime) -> bool {
     let programs: Vec<String> =
         [GATEWAY.to_owned()].into_iter().chain(std::env::var("MQE_BASELINE")).collect();
@@ -87,19 +88,20 @@ fn put_to_confirm(runtime: &Runtime, programs: &[String]) {
     }
 }
 
-/// Runs `sources VERB hq`, and waits until source and outbox are in `state`.
+/// Runs `sources VERB hq`, and waits until the source and the outbox are in `state`.
 fn steer(program: &str, gateway: &Service, verb: &str, state: &str) {
     let output = Command::new(program).args(["sources", verb, "hq", "--data"]).arg(gateway.data()).output();
     assert!(output.unwrap().status.success());
     ["remote", "outbox"].into_iter().for_each(|kind| gateway.wait_until_source(kind, state));
 }
 
-/// Each turn drains a backlog in batches of 50. The queue manager is always this build.
+/// Measures draining a backlog over a slow link, in batches of 50. The remote queue manager is always this
+/// build.
 fn slow_link(runtime: &Runtime, programs: &[String]) {
     let side = |(program, messages): (&String, usize)| {
         let mut hq = remote::queue_manager(GATEWAY);
         hq.restart();
-        // The baseline may not know the key.
+        // The baseline may not support this configuration key.
         let source = if program == GATEWAY { "pipelined_gets = true" } else { "" };
         let mut gateway = remote::gateway_at(program, delayed(hq.mq(), ROUND_TRIP).unwrap(), source, "");
         gateway.restart();
@@ -130,7 +132,7 @@ fn slow_link(runtime: &Runtime, programs: &[String]) {
     });
 }
 
-/// A new device puts messages to the outbox.
+/// Puts messages to the outbox from a new device.
 async fn push(gateway: &Service, messages: usize) {
     let name = format!("DEVOUT{}", gateway.source("outbox")["moved"]).parse().unwrap();
     let mut device = Device::open(DeviceOptions::new(gateway.devices().to_string(), name)).await.unwrap();
@@ -145,8 +147,8 @@ async fn push(gateway: &Service, messages: usize) {
     device.close(Duration::ZERO).await.unwrap();
 }
 
-/// Each message is persistent and put outside syncpoint. It is timed from when it was due until the device's application has it,
-/// so a stalled put also counts against those behind it.
+/// Measures the latency of persistent puts outside syncpoint. Each message is timed from its scheduled send
+/// time until the device's application receives it, so a stalled put also counts against later ones.
 fn latency(runtime: &Runtime, programs: &[String]) {
     let epoch = Instant::now();
     let side = |program: &String| {
@@ -162,7 +164,7 @@ fn latency(runtime: &Runtime, programs: &[String]) {
     let mut sides: Vec<_> = programs.iter().map(side).collect();
     for turn in 0..=PACED_TURNS {
         for (service, arrivals, times) in &mut sides {
-            // Turn 0 warms up.
+            // Round 0 is a warm-up.
             let messages = if turn == 0 { PACED_MESSAGES / 10 } else { PACED_MESSAGES };
             put_paced(&Applications::at(service), epoch, messages);
             let arrived = (0..messages).map(|_| arrivals.recv_timeout(TIME).unwrap());

@@ -1,13 +1,17 @@
-//! From an application's put to a device's confirm, through a gateway in a process of its own, against a bare TCP
-//! ping-pong of 64 bytes in the same run. Prints figures and ratios, and where the gateway's processor time went by
-//! thread; then through a chain of five exits beside none, in turns; then with the applications at another queue manager,
-//! whose transmission queue the gateway drains over MQ's client protocol, with latency added between the two. It asserts
-//! nothing.
+//! Measures the path from an application's put to a device's confirm, through a gateway process, compared
+//! with a bare TCP round trip of 64 bytes in the same run. It prints results and ratios, and asserts no
+//! timings. The parts are:
 //!
-//! `cargo bench -p integration-tests --bench end_to_end [-- short]`; the short form moves a fifth of the messages, and is over in
-//! a minute or two. The data directory is in the folder for temporary files (`TMPDIR`); one in memory proves nothing.
+//! - The default configuration, with the gateway's CPU time for each thread.
+//! - A chain of five exits compared with no exits, in alternating rounds.
+//! - Applications on another queue manager, whose transmission queue the gateway drains as an MQ client, with
+//!   added latency between the two.
 //!
-//! The arguments `baseline`, `slow-link` and `latency` run the measures of `compared` instead.
+//! `cargo bench -p integration-tests --bench end_to_end [-- short]`. The short form sends a fifth of the
+//! messages and takes a minute or two. The data directory is under `TMPDIR`, which must be on a disk for the
+//! results to be meaningful.
+//!
+//! The arguments `baseline`, `slow-link` and `latency` run the comparisons with another build instead.
 
 #![expect(clippy::unwrap_used, reason = "a bench stops at the first surprise")]
 
@@ -34,24 +38,26 @@ const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
 const DEVICES: usize = 20;
 const APPLICATIONS: usize = 4;
 const ROUNDS: usize = 5;
-/// Messages of an application in a round.
+/// The number of messages per application in a round.
 const MESSAGES: usize = 2_500;
-/// The short form divides all numbers of messages by this.
+/// The divisor for all message counts in the short form.
 const SHORT: usize = 5;
 const UNIT: usize = 50;
 const BODY_BYTES: usize = 256;
-/// Messages that are put one after the other, each when the one before it is confirmed.
+/// The number of messages per latency round. Each is put after the previous one is confirmed.
 const SINGLE: usize = 50;
 const PING_BYTES: usize = 64;
 const PING: Sizes = Sizes { question: PING_BYTES, answer: PING_BYTES };
 const PING_SLICE: Duration = Duration::from_millis(250);
-/// Time that a round trip between gateway and queue manager takes longer, and messages of an application in a round.
+/// Each added round-trip time between the gateway and the queue manager, with its number of messages per
+/// application in a round.
 const LATENCIES: [(Duration, usize); 3] =
     [(Duration::ZERO, MESSAGES), (Duration::from_millis(1), 250), (Duration::from_millis(20), 25)];
-/// Turns of none and five exits, and messages of an application in a turn.
+/// The number of rounds in the exit comparison. `TURN_MESSAGES` is the number of messages per application in
+/// each.
 const TURNS: usize = 9;
 const TURN_MESSAGES: usize = 1_500;
-/// Quick ones as a fleet would have them.
+/// Five cheap exits, typical of a fleet, with their data.
 const FIVE: [(&str, &str); 5] = [
     ("destination-rewrite", ""),
     ("access-list", "allow_devices=DEV* deny_queues=ADMIN*|SYSTEM*"),
@@ -61,7 +67,7 @@ const FIVE: [(&str, &str); 5] = [
 ];
 const TIME: Duration = Duration::from_secs(120);
 
-/// Rounds of something, added up.
+/// The total count and time of several rounds.
 #[derive(Debug, Default)]
 struct Figures {
     count: usize,
@@ -83,20 +89,20 @@ impl Figures {
     }
 }
 
-/// Queue and queue manager by which a device's queue is addressed.
+/// A function that returns the queue and queue manager names that address a device's queue.
 type Destination = fn(usize) -> (String, String);
 
-/// By the rewrite: one definition for all devices.
+/// Addresses a device through the destination rewrite, which needs one definition for all devices.
 fn rewritten(device: usize) -> (String, String) {
     (format!("ORDERS%DEV{device:05}"), "GATE1".to_owned())
 }
 
-/// By a definition for each device.
+/// Addresses a device through its own remote queue definition.
 fn defined(device: usize) -> (String, String) {
     ("ORDERS".to_owned(), format!("DEV{device:05}"))
 }
 
-/// Where applications connect, and how they address.
+/// The connection options, addressing and put options of the applications.
 struct Applications {
     options: ConnectOptions,
     destination: Destination,
@@ -170,8 +176,9 @@ fn main() {
     }
 }
 
-/// Five exits, of which one rewrites what one definition lets through, beside none and a definition for each device. They
-/// take turns, so that whatever else the machine does meets both.
+/// Compares five exits with none. With exits, one definition serves all devices through the rewrite. Without
+/// them, each device has its own definition. The variants alternate, so that other load on the host affects
+/// both.
 fn none_and_five(runtime: &Runtime, messages: usize) {
     let five = FIVE.map(|(kind, data)| format!("[[exit]]\nkind = \"{kind}\"\ndata = '{data}'\n")).concat();
     let define = |device| format!("DEFINE QREMOTE(DEV{device:05}) RQMNAME(DEV{device:05}) XMITQ(GATE1)\n");
@@ -204,7 +211,7 @@ fn none_and_five(runtime: &Runtime, messages: usize) {
     );
 }
 
-/// The same from another queue manager, in batches of 50.
+/// Measures put to confirm with the applications on another queue manager, in batches of 50.
 fn from_another(runtime: &Runtime, ping: &mut Ping, (latency, messages): (Duration, usize), local: &Figures) {
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
@@ -229,7 +236,7 @@ fn from_another(runtime: &Runtime, ping: &mut Ping, (latency, messages): (Durati
     hq.stop();
 }
 
-/// Devices that take what comes, and what they have done.
+/// Starts devices that receive all their messages, and returns their shared counters.
 fn fleet(runtime: &Runtime, service: &Service) -> Arc<Counts> {
     let counts = Arc::new(Counts::default());
     for index in 0..DEVICES {
@@ -246,13 +253,14 @@ fn confirmed(counts: &Counts) -> usize {
     usize::try_from(counts.confirmed.load(Ordering::Relaxed)).unwrap()
 }
 
-/// Once for everything that is made on first use.
+/// Sends a first batch, so that everything that is created on first use exists before the measurement.
 fn first(applications: &Applications, counts: &Counts) {
     put_all(applications, UNIT);
     wait::until("the first messages", TIME, || (confirmed(counts) == APPLICATIONS * UNIT).then_some(()));
 }
 
-/// Rounds of so many messages of each application, a slice of ping-pongs before each.
+/// Runs rounds of `messages` messages per application, each preceded by a period of TCP round trips. Returns
+/// the totals for the round trips and for the messages.
 fn streams(
     ping: &mut Ping,
     applications: &Applications,
@@ -268,7 +276,7 @@ fn streams(
     (ping_pong, all)
 }
 
-/// So many messages of each application, from put to confirm.
+/// Times `messages` messages per application, from put to confirm.
 fn stream(applications: &Applications, counts: &Counts, messages: usize) -> Figures {
     let (before, begun) = (confirmed(counts), Instant::now());
     put_all(applications, messages);
@@ -277,7 +285,7 @@ fn stream(applications: &Applications, counts: &Counts, messages: usize) -> Figu
     Figures { count, time: begun.elapsed() }
 }
 
-/// Takes what comes, for ever.
+/// Runs a device that receives and confirms messages forever.
 async fn play(options: DeviceOptions) {
     let mut device = Device::open(options).await.unwrap();
     loop {
@@ -288,7 +296,7 @@ async fn play(options: DeviceOptions) {
     }
 }
 
-/// Each application puts so many messages, round robin to all devices.
+/// Puts `messages` messages from each application, round robin to all devices.
 fn put_all(applications: &Applications, messages: usize) {
     thread::scope(|scope| {
         for _ in 0..APPLICATIONS {
@@ -309,7 +317,7 @@ fn put_all(applications: &Applications, messages: usize) {
     });
 }
 
-/// One message after the other; the time of all.
+/// Puts one message at a time, waiting for each confirm, and returns the total time.
 fn one_by_one(applications: &Applications, confirmed: impl Fn() -> usize) -> Duration {
     let mut app = Mq::connect(&applications.options).unwrap();
     let handle = applications.open(&mut app, 0);
@@ -317,7 +325,7 @@ fn one_by_one(applications: &Applications, confirmed: impl Fn() -> usize) -> Dur
     let begun = Instant::now();
     for number in 0..SINGLE {
         app.put(handle, persistent(), PutOptions::NO_SYNCPOINT, vec![b'x'; BODY_BYTES]).unwrap();
-        // Looks without a pause: a wait would be longer than what is measured.
+        // Spin, because a sleep would be longer than the time being measured.
         while confirmed() <= before + number {
             assert!(begun.elapsed() < TIME, "a message is not confirmed");
             thread::yield_now();
@@ -328,12 +336,13 @@ fn one_by_one(applications: &Applications, confirmed: impl Fn() -> usize) -> Dur
     time
 }
 
-/// Syncs of the store since its start.
+/// Returns the number of syncs since the store started.
 fn syncs(service: &Service) -> u64 {
     service.status()["store"]["syncs"].as_u64().unwrap()
 }
 
-/// Processor time by name of thread, in milliseconds (proc(5), fields 14 and 15 of `stat`, in hundredths of a second).
+/// Returns the CPU time by thread name, in milliseconds. See proc(5): fields 14 and 15 of `stat`, in
+/// hundredths of a second.
 fn thread_millis(process: u32) -> BTreeMap<String, u64> {
     let mut millis = BTreeMap::new();
     for task in std::fs::read_dir(Path::new("/proc").join(process.to_string()).join("task")).unwrap() {

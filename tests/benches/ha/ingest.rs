@@ -1,7 +1,8 @@
-//! Batched persistent ingest through a mirrored gateway, beside what it could be compared with. All but RabbitMQ take turns.
+//! Measures batched persistent ingest through a mirrored gateway, compared with the local store, bare
+//! database clients and RabbitMQ. All except RabbitMQ run in alternating rounds.
 //!
-//! There are two bare clients, because the gateway writes more than it is given: each message is journaled on the transmission
-//! queue and again for its device, with its descriptor.
+//! There are two bare clients because the gateway writes more than the payloads. Each message is journaled on
+//! the transmission queue and again for its device, with its descriptor.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use crate::{BYTES, GATEWAY, SCHEMA, number, rabbitmq};
 const ROUNDS: usize = 5;
 const DEVICES: usize = 1_024;
 
-/// Connections that each append rows with a prepared statement, one commit a row.
+/// Bare PostgreSQL connections that append rows with a prepared statement, one commit per row.
 struct Bare(Vec<Arc<(Client, Statement)>>);
 
 impl Bare {
@@ -37,7 +38,7 @@ impl Bare {
         Self(clients)
     }
 
-    /// Appends so many rows of this size on each of so many connections.
+    /// Appends `rows` rows of `bytes` bytes on each of `connections` connections.
     async fn append(&self, connections: usize, rows: usize, bytes: usize) {
         swarm::each(self.0[..connections].to_vec(), connections, move |connection| async move {
             let ((client, insert), row) = (&*connection, vec![b'x'; bytes]);
@@ -64,7 +65,7 @@ pub(crate) async fn run(part: usize) {
         let steps = number(&cluster, &format!("SELECT seq FROM {SCHEMA}.head"));
         [steps, mirrored.metric("mqe_store_written_bytes_total")].map(|count| count as usize)
     };
-    // Nobody's turn pays for the replay of another's.
+    // Let the replicas catch up, so that one variant's replay does not slow down the next.
     let settle = || (1..=2).for_each(|replica| cluster.wait_until_replayed(replica));
     let [mut ours, mut embedded, mut payloads, mut journal] = <[Rounds; 4]>::default();
     let (mut steps, mut bytes) = (0, 0);

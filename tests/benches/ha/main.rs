@@ -1,13 +1,15 @@
-//! What mirroring into PostgreSQL costs, against the targets in benchmarks.md. Nothing is asserted of the figures.
+//! Measures the cost of mirroring into PostgreSQL, against the targets in benchmarks.md. Asserts no timings.
 //!
 //! `cargo bench -p integration-tests --bench ha [-- [short] [PART]...]`
 //!
-//! - `ingest`: batched persistent puts, beside bare clients of the same database, the local store and a RabbitMQ quorum queue.
-//! - `takeover`: from a kill until the standby is ready, with 1 million waiting messages, beside ordinary restarts.
+//! - `ingest`: batched persistent puts, compared with bare clients of the same database, the local store and
+//!   a RabbitMQ quorum queue.
+//! - `takeover`: the time from a kill until the standby is ready, with 1 million waiting messages, compared
+//!   with ordinary restarts.
 //! - `size`, only if named: the size of the schema under a steady load for 20 minutes.
 //!
-//! `short` has a twentieth of the messages and of the time. Data is in the folder for temporary files (`TMPDIR`), which must
-//! not be in memory and needs about 12 GB.
+//! `short` uses a twentieth of the messages and of the time. The data is under `TMPDIR`, which must be on a
+//! disk and needs about 12 GB.
 
 #![expect(clippy::unwrap_used, reason = "a bench stops at the first surprise")]
 
@@ -26,7 +28,7 @@ use integration_tests::wait;
 const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
 const PARTS: [&str; 3] = ["ingest", "takeover", "size"];
 const SCHEMA: &str = "mqe_gate1";
-/// The default.
+/// The gateway's default lease duration.
 const LEASE: Duration = Duration::from_secs(10);
 const BYTES: usize = 1024;
 const MIB: f64 = (1 << 20) as f64;
@@ -48,10 +50,10 @@ fn main() {
     });
 }
 
-/// Starts a database with so many replicas, and a gateway with so many nodes.
+/// Starts a database with `replicas` replicas, and a gateway with `nodes` nodes.
 fn start(replicas: usize, nodes: usize) -> Option<(Cluster, Nodes)> {
     let cluster = Cluster::start_in(replicas, integration_tests::postgres::private_folder())?;
-    // A replica that falls behind must be able to catch up.
+    // A lagging replica must be able to catch up.
     cluster.set(0, "wal_keep_size", "2GB");
     let config = format!("[ha]\nlease_ms = {}", LEASE.as_millis());
     let node = |name: char| Node::new(Service::prepare(GATEWAY), &cluster, &name.to_string(), &config);
@@ -63,7 +65,8 @@ fn number(cluster: &Cluster, query: &str) -> f64 {
     cluster.sql(0, query).parse().unwrap()
 }
 
-/// The bytes of the schema with its indexes, and those of the files in it.
+/// Returns the size of the schema including its indexes, and the total size of the files stored in it, in
+/// bytes.
 fn schema_bytes(cluster: &Cluster) -> [f64; 2] {
     let tables = format!("pg_class WHERE relnamespace = '{SCHEMA}'::regnamespace AND relkind = 'r'");
     [format!("pg_total_relation_size(oid)) FROM {tables}"), format!("length) FROM {SCHEMA}.file")]
@@ -91,7 +94,8 @@ async fn takeover(devices: usize) {
             swarm::feed(service, &numbers, 1, BODY_BYTES).await;
         }
     };
-    // Before each stop, so that it comes in the middle of work. It also shows that the messages are there.
+    // Runs before each stop, so that the stop interrupts an active store. It also verifies that the messages
+    // are present.
     let work = async |service: &Service, turn: usize| {
         let some = &numbers[turn * devices / 100..][..devices / 100];
         swarm::drain(Lean::many(service, some, 64), 50, EACH).await;
@@ -168,7 +172,7 @@ async fn size(interval: Duration) {
         );
         sizes.push(schema);
     }
-    // Vacuuming makes a sawtooth, so peaks are compared.
+    // Vacuuming makes the size a sawtooth curve, so compare the peaks.
     let peak = |sizes: &[f64]| sizes.iter().copied().fold(0.0, f64::max);
     let (first, second) = (peak(&sizes[..SAMPLES / 2]), peak(&sizes[SAMPLES / 2..]));
     println!(

@@ -1,4 +1,5 @@
-//! A private RabbitMQ cluster from Debian's package, loaded by RabbitMQ's own PerfTest, which Maven fetches.
+//! Runs a private RabbitMQ cluster from Debian's package. The load comes from RabbitMQ's PerfTest, which
+//! Maven fetches.
 
 use std::path::Path;
 use std::process::Command;
@@ -16,8 +17,8 @@ use crate::BYTES;
 const SERVER: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
 const PATIENCE: Duration = Duration::from_secs(180);
 
-/// Publishes persistent messages to a quorum queue for so many seconds. Returns the confirms per second in the second half
-/// of that time, and the cores that the client used then.
+/// Publishes persistent messages to a quorum queue for `seconds` seconds. Returns the confirms per second and
+/// the number of cores that the client used, both for the second half of that time.
 pub(crate) fn confirmed_rate(seconds: usize) -> Option<(f64, f64)> {
     if !Path::new(SERVER).is_file() {
         println!("  RabbitMQ is skipped: Debian's package rabbitmq-server is not installed");
@@ -75,9 +76,9 @@ fn start_node(folder: &Path, node: usize, names_port: &str) -> (Process, u16) {
         .env("RABBITMQ_NODENAME", format!("{name}@localhost"))
         .env("RABBITMQ_DIST_PORT", free_address().port().to_string())
         .envs([("ERL_EPMD_PORT", names_port), ("ERL_EPMD_ADDRESS", "127.0.0.1"), ("LANG", "C.UTF-8")])
-        // Its default binds the schedulers of all three nodes to the same cores.
+        // By default, the schedulers of all three nodes are bound to the same cores.
         .env("RABBITMQ_SCHEDULER_BIND_TYPE", "u")
-        // The script then replaces itself with the server, which a kill therefore reaches.
+        // This makes the script exec the server, so that a kill reaches it.
         .env("RUNNING_UNDER_SYSTEMD", "true");
     let mut process = Process::start(&name, command, folder);
     wait::until(&format!("RabbitMQ {name}"), PATIENCE, || {

@@ -1,4 +1,4 @@
-//! What a connection costs that does nothing at the moment.
+//! Measures the memory and threads that an idle connection costs.
 
 use integration_tests::service::Service;
 use mq_client::Connection;
@@ -20,7 +20,7 @@ pub(crate) fn run(connections: usize) {
         }
         open
     };
-    // Once for everything that is made on first use.
+    // Warm up, so that allocations on first use are not measured.
     let some = connect(20);
     let (memory, threads) = (service.resident_kib(), threads_of(&mut service));
     let many = connect(connections);

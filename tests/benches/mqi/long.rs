@@ -1,4 +1,4 @@
-//! Calls on a long queue, compared with the same on a short one.
+//! Compares MQI calls on a long queue with the same calls on a short one.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -13,9 +13,9 @@ const SHORT: usize = 1_000;
 const CONNECTIONS: usize = 8;
 const UNIT: usize = 500;
 const SLICES: usize = 9;
-/// Calls of a slice.
+/// The number of calls in one sample.
 const CALLS: usize = 100;
-/// Each so manieth message of the queue is one that is got by its ids.
+/// The distance on the short queue between the messages that are retrieved by id.
 const SPREAD: usize = SHORT / CALLS;
 
 pub(crate) fn run(messages: usize) {
@@ -40,7 +40,7 @@ pub(crate) fn run(messages: usize) {
     ];
     for (name, call) in parts {
         let mut figures = [Vec::new(), Vec::new()];
-        // Once for everything that is made on first use, such as an index by ids.
+        // Discard the first sample, which pays for structures created on first use, such as an index by id.
         for slice in 0..=SLICES {
             for (figures, queue) in figures.iter_mut().zip([&short, &long]) {
                 let times: Vec<f64> =
@@ -56,7 +56,7 @@ pub(crate) fn run(messages: usize) {
     app.disconnect().unwrap();
 }
 
-/// One call, by its number; says how long it took.
+/// A function that makes the call with the given number, and returns its duration.
 type Call = fn(&Queue, &mut Mq, usize) -> Duration;
 
 struct Queue {
@@ -70,7 +70,7 @@ impl Queue {
         Self { handle: app.open(name, "", options).unwrap(), messages }
     }
 
-    /// The descriptor of a message that is there: they are spread over the whole queue.
+    /// Returns the descriptor of an existing message. Successive numbers are spread over the whole queue.
     fn spread(&self, number: usize) -> Mqmd {
         message(number % CALLS * SPREAD * (self.messages / SHORT))
     }
@@ -85,7 +85,7 @@ impl Queue {
         app.put(self.handle, md, PutOptions::NO_SYNCPOINT, vec![b'x'; 64]).unwrap();
     }
 
-    /// Gets a message; it is put again, so that the queue stays as it is, which is not in the figure.
+    /// Times a get. The message is then put back, untimed, so that the queue depth stays the same.
     fn get(&self, app: &mut Mq, md: Mqmd, match_options: MatchOptions) -> Duration {
         let options = GetOptions::NO_SYNCPOINT;
         let gmo = Mqgmo { version: 2, options, match_options, ..Mqgmo::default() };

@@ -1,17 +1,17 @@
-//! The calls of an application against the queue manager in a process of its own, with figures of the same run to
-//! compare with. Prints figures and ratios; it asserts nothing.
+//! Measures an application's MQI calls against a queue manager process, each compared with a baseline from
+//! the same run. Prints results and ratios, and asserts no timings.
 //!
-//! | part | what is compared |
+//! | Part | Comparison |
 //! |---|---|
-//! | `round-trip` | one MQPUT and one MQGET, non-persistent, by mq-client, with a bare TCP ping-pong of the same bytes |
-//! | `java` | the same by IBM's classes for Java, with a ping-pong in Java |
-//! | `many` | persistent puts through 50 connections, with ping-pongs of the same bytes over 50 connections |
-//! | `long` | calls on a queue of 1,000,000 messages, with the same on one of 1,000 |
-//! | `idle` | memory and threads of 1,000 connections with an open queue |
-//! | `remote` | a whole put (open, put, close) with 20,000 definitions of remote queues, with 10 |
+//! | `round-trip` | One non-persistent MQPUT and one MQGET with mq-client, against a bare TCP round trip of the same sizes |
+//! | `java` | The same calls with IBM's classes for Java, against a TCP round trip in Java |
+//! | `many` | Persistent puts on 50 connections, against TCP round trips of the same sizes on 50 connections |
+//! | `long` | Calls on a queue of 1,000,000 messages, against a queue of 1,000 |
+//! | `idle` | The memory and threads of 1,000 connections with an open queue |
+//! | `remote` | An open, put and close with 20,000 remote queue definitions, against 10 definitions |
 //!
-//! `cargo bench -p integration-tests --bench mqi [-- [--short] [PART]...]`: all parts without a name; `--short` has a
-//! tenth of the messages. The data directory is in the folder for temporary files (`TMPDIR`).
+//! `cargo bench -p integration-tests --bench mqi [-- [--short] [PART]...]`. All parts run if none is named.
+//! `--short` uses a tenth of the messages. The data directory is under `TMPDIR`.
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a bench stops at the first surprise")]
 
@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use integration_tests::service::Service;
 
-/// What every part measures in.
+/// The duration of one sample.
 const SLICE: Duration = Duration::from_millis(300);
 
 fn main() {
@@ -53,7 +53,7 @@ fn main() {
     }
 }
 
-/// The service with a script.
+/// Starts a service that runs the MQSC `script` at startup.
 fn service(script: &str) -> Service {
     let service = Service::prepare(env!("CARGO_BIN_EXE_mqe-gateway-under-test"));
     let file = service.folder().join("bench.mqsc");
@@ -63,7 +63,6 @@ fn service(script: &str) -> Service {
     service
 }
 
-/// The one in the middle.
 fn median(mut figures: Vec<f64>) -> f64 {
     figures.sort_by(f64::total_cmp);
     figures[figures.len() / 2]

@@ -1,4 +1,4 @@
-//! Many applications at once, each waiting until its message is on disk.
+//! Measures many concurrent applications, each of which waits until its message is on disk.
 
 use std::sync::Barrier;
 use std::thread;
@@ -17,7 +17,8 @@ const CONNECTIONS: usize = 50;
 const BODY_BYTES: usize = 256;
 const SLICES: usize = 5;
 const SLICE: Duration = Duration::from_secs(1);
-/// TSH 28, API header 16, MQMD 364, MQPMO 128, DataLength 4 and the data; the reply has none.
+/// The sizes of a put on the wire: TSH 28, API header 16, MQMD 364, MQPMO 128, DataLength 4, and the data.
+/// The reply has no data.
 const SIZES: Sizes =
     Sizes { question: 28 + 16 + 364 + 128 + 4 + BODY_BYTES, answer: 28 + 16 + 364 + 128 + 4 };
 
@@ -48,7 +49,8 @@ pub(crate) fn run() {
     );
 }
 
-/// Puts of all connections together in a slice. mq-client is asynchronous: one thread serves all of them.
+/// Returns the total number of puts of all connections in one sample. mq-client is asynchronous, so one
+/// thread serves them all.
 fn put_for(options: &ConnectOptions) -> usize {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
@@ -82,7 +84,7 @@ fn put_for(options: &ConnectOptions) -> usize {
     })
 }
 
-/// What all connections together do in a second.
+/// Runs `work` on one thread per connection, and returns the total operations per second.
 fn rate(work: impl Fn(&Barrier) -> usize + Sync) -> f64 {
     let barrier = Barrier::new(CONNECTIONS);
     let counts: Vec<usize> = thread::scope(|scope| {

@@ -1,4 +1,4 @@
-//! Puts to remote queues, with many definitions and with few.
+//! Compares puts to remote queues with many definitions and with few.
 
 use std::fmt::Write as _;
 use std::time::Instant;
@@ -11,7 +11,7 @@ use crate::{median, service};
 
 const FEW: usize = 10;
 const SLICES: usize = 9;
-/// Puts of a slice.
+/// The number of puts in one sample.
 const PUTS: usize = 500;
 
 pub(crate) fn run(many: usize) {

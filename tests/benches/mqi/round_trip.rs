@@ -1,4 +1,4 @@
-//! One call after the other: what a round trip costs beyond the round trip.
+//! Measures the overhead of sequential MQI calls over a bare TCP round trip.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -89,7 +89,7 @@ fn put_and_get(app: &mut Mq, handle: i32) -> (Duration, Duration) {
     (put, begun.elapsed() - put)
 }
 
-/// How many bytes a put and a get of mq-client are on the wire.
+/// Measures the sizes on the wire of a put and a get with mq-client.
 fn sizes(service: &Service) -> (Sizes, Sizes) {
     const CALLS: usize = 100;
     let relay = Relay::start(service.mq(), &service.folder().join("sizes.pcap")).unwrap();
@@ -114,7 +114,8 @@ fn sizes(service: &Service) -> (Sizes, Sizes) {
     (put, get)
 }
 
-/// The same of IBM's classes: what many calls are more than few.
+/// Measures the sizes on the wire with IBM's classes, from the difference between a run with many calls and
+/// one with few.
 fn java_sizes(java: &Java, service: &Service) -> (Sizes, Sizes) {
     const FEW: usize = 10;
     const MANY: usize = 1_010;

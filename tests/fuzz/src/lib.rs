@@ -1,9 +1,11 @@
-//! Seed handling for the fuzz targets. Seeds are derived from the project's samples and fixtures, so no corpus is committed.
+//! Seed handling for the fuzz targets. Seeds are derived from the project's samples and fixtures, so no
+//! corpus is committed.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Writes the seeds to the directory named by `MQE_FUZZ_CORPUS`, if it is set. Call it before libFuzzer reads the corpus.
+/// Writes the seeds to the directory named by `MQE_FUZZ_CORPUS`, if it is set. Call it before libFuzzer reads
+/// the corpus.
 pub fn write_seeds(seeds: impl IntoIterator<Item = Vec<u8>>) {
     let Some(corpus) = std::env::var_os("MQE_FUZZ_CORPUS") else { return };
     for (number, seed) in seeds.into_iter().enumerate() {

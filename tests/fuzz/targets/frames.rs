@@ -1,4 +1,5 @@
-//! The device protocol: the gateway's end of a connection, frames of both directions, envelopes, fields and peer requests.
+//! Fuzzes the device protocol: the gateway's end of a connection, frames in both directions, envelopes,
+//! fields and peer requests.
 
 #![no_main]
 
@@ -63,7 +64,7 @@ fn welcome(hello: &Hello) -> Frame {
     })
 }
 
-/// An envelope, a short conversation, and every frame type with bodies of several lengths.
+/// Returns the seeds: an envelope, a short conversation, and every frame type with bodies of several lengths.
 fn seeds() -> Vec<Vec<u8>> {
     let (queue, payload) = ("ORDERS".parse().unwrap(), Bytes::from_static(b"payload"));
     let envelope = DeviceMessage::new(queue, payload.clone()).envelope();

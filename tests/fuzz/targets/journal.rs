@@ -1,8 +1,10 @@
-//! A data directory, read by `store check` and by a start. Either may report damage, but neither may panic.
+//! Fuzzes the data directory, as read by `store check` and by recovery at startup. Either may report damage,
+//! but neither may panic.
 //!
-//! An input is one flag byte and a list of blocks: file (0 is the checkpoint, others are segments), block number, length
-//! (u16) and bytes. Unless the flag is odd, the checksums are recomputed so that mutations reach the parsers behind them.
-//! The offsets are those of `disk-format.md`.
+//! An input is one flag byte and a list of blocks. A block consists of a file number (0 is the checkpoint,
+//! others are segments), a block number, a length (u16) and the bytes. If the flag is even, the checksums are
+//! recomputed so that mutations get past them and reach the parsers. The offsets are those of
+//! `disk-format.md`.
 
 #![no_main]
 
@@ -68,7 +70,8 @@ fn unpack(mut blocks: &[u8]) -> BTreeMap<u8, Vec<u8>> {
         file.extend(&rest[..length]);
         blocks = &rest[length..];
     }
-    // A group's padding belongs to the file. A footer ends it.
+    // Pad the file to whole blocks, as groups are padded on disk. A file that ends with a footer has no
+    // padding.
     for file in files.values_mut().filter(|file| footer_trailer(file).is_none()) {
         file.resize(file.len().next_multiple_of(BLOCK), 0);
     }
@@ -99,7 +102,7 @@ fn write(bytes: &mut [u8], at: usize, value: u32) {
     bytes[at..at + 4].copy_from_slice(&value.to_le_bytes());
 }
 
-/// Stores at `at` the checksum of `length` bytes from `start`.
+/// Computes the checksum of `length` bytes from `start`, and stores it at offset `at`.
 fn seal(bytes: &mut [u8], at: usize, start: usize, length: usize) -> Option<u32> {
     let checksum = hash(bytes.get(start..start + length)?);
     write(bytes, at, checksum);
@@ -129,7 +132,7 @@ fn repair_groups(segment: &mut [u8], replaced: &mut HashMap<usize, u32>) {
 fn repair_records(mut records: &mut [u8]) {
     while let Some(length) = read(records, 0).filter(|length| (24..=records.len()).contains(length)) {
         let (record, rest) = records.split_at_mut(length);
-        // Commit and moved records contain whole records after a table.
+        // Commit records and moved records contain nested records, which follow a table.
         let table_entry = match record[8] {
             3 => Some(8),
             6 => Some(16),
@@ -158,7 +161,8 @@ fn repair_checkpoint(checkpoint: &mut [u8], replaced: &HashMap<usize, u32>) -> O
     seal(checkpoint, 12, 16, read(checkpoint, 8)?)
 }
 
-/// The stores of earlier releases, and small new ones with every kind of unit, before and after a clean stop.
+/// Returns the seeds: stores of earlier releases, and small new stores with every kind of unit, before and
+/// after a clean stop.
 fn seeds() -> Vec<Vec<u8>> {
     let fixtures = ["format-1-closed", "format-1-killed"]
         .map(|name| mqe_fuzz::in_repository("gateway/crates/store/tests/fixtures").join(name));

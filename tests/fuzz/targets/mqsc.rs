@@ -1,4 +1,5 @@
-//! MQSC, as a script file and as an interactive session. Every error must point into the input.
+//! Fuzzes the MQSC parser, with a script file and with an interactive session. Every error must point into
+//! the input.
 
 #![no_main]
 
@@ -22,7 +23,7 @@ libfuzzer_sys::fuzz_target!(init: mqe_fuzz::write_seeds(seeds()), |bytes: &[u8]|
     session.finish();
 });
 
-/// The test scripts, in pieces of a few lines.
+/// Returns the seeds: the test scripts in pieces of a few lines, and some further commands.
 fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = Vec::new();
     for directory in ["tests/cases/mqsc", "tests/cases/trigger"] {

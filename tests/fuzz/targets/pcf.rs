@@ -1,4 +1,4 @@
-//! PCF messages: decoding, the round trip, and the translation to a command with its responses.
+//! Fuzzes PCF messages: decoding, the round trip, and the translation to a command and its responses.
 
 #![no_main]
 
@@ -24,7 +24,7 @@ libfuzzer_sys::fuzz_target!(init: mqe_fuzz::write_seeds(seeds()), |bytes: &[u8]|
     }
 });
 
-/// The samples in every coding, and their parameters under every command number.
+/// Returns the seeds: the samples in every coding, and their parameters under every command number.
 fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = Vec::new();
     for sample in commands() {

@@ -1,6 +1,7 @@
-//! MQ transport segments: the codec, the server end of a client connection, and the headers inside message data.
+//! Fuzzes MQ transport segments: the codec, the server end of a client connection, and the headers inside
+//! message data.
 //!
-//! The first byte of an input selects which of them reads the rest.
+//! The first byte of an input selects the parser that reads the rest.
 
 #![no_main]
 
@@ -31,7 +32,8 @@ libfuzzer_sys::fuzz_target!(init: mqe_fuzz::write_seeds(seeds()), |input: &[u8]|
     }
 });
 
-/// Checks the round trip, except in UTF-8: a field that is not valid UTF-8 is read as ISO 8859-1, and may not fit when written.
+/// Checks that a segment survives a round trip. UTF-8 is exempt, because a field that is not valid UTF-8 is
+/// read as ISO 8859-1 and may not fit when it is written.
 fn segment(bytes: &[u8]) {
     match SegmentHeader::peek(bytes, 32_766) {
         Ok(Some((header, length))) if header.coding().ccsid == Ccsid::UTF_8 => {
@@ -93,7 +95,8 @@ fn seeds() -> Vec<Vec<u8>> {
             let digits = line.split('"').skip_while(|word| *word != "hex").nth(2).unwrap();
             let segment = hex::decode(digits).unwrap();
             seeds.push(tagged(SEGMENT, &segment));
-            // The recordings are in UTF-8, so each also gets a twin in ISO 8859-1 for the round trip.
+            // The recordings are in UTF-8, so add a copy of each segment marked as ISO 8859-1 to exercise the
+            // round trip.
             if let Some(at) = segment.windows(2).take(36).position(|pair| pair == 1208_u16.to_le_bytes()) {
                 let twin = [&segment[..at], &819_u16.to_le_bytes(), &segment[at + 2..]].concat();
                 seeds.push(tagged(SEGMENT, &twin));

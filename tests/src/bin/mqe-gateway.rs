@@ -1,4 +1,5 @@
-//! The `mqe-gateway` program as the tests start it: cargo builds no programs of other packages for a test.
+//! The `mqe-gateway` binary for the tests. It is rebuilt here because Cargo does not build the binaries of
+//! other packages for a test.
 
 use std::process::ExitCode;
 

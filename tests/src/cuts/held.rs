@@ -1,4 +1,4 @@
-//! A request or an answer that a relay keeps: what becomes of it, and of the connection around it, is the test's word.
+//! A request or reply held by the proxy. The test decides what happens to it and to its connection.
 
 use std::io::{self, Write};
 use std::net::Shutdown;
@@ -10,10 +10,10 @@ use std::time::Duration;
 use super::{Connection, HANDLE, HEADER, MQCLOSE, kind_at, set_number};
 use crate::wait;
 
-/// A queue manager does what it was told within this.
+/// The maximum time for the queue manager to process a request.
 const TIME: Duration = Duration::from_secs(30);
 
-/// Something that is held. When it is dropped both ends lose their connection.
+/// A held segment. Dropping it closes the connection at both ends.
 #[derive(Debug)]
 pub struct Held {
     connection: Arc<Connection>,
@@ -26,23 +26,24 @@ impl Held {
         Self { connection: Arc::clone(connection), segment: segment.to_owned(), pass }
     }
 
-    /// All goes on.
+    /// Forwards the segment and resumes the connection.
     pub fn pass(self) {
-        // A connection that is gone meanwhile goes nowhere.
+        // The send fails harmlessly if the connection has closed in the meantime.
         let _ = self.pass.send(());
     }
 
-    /// The client loses its connection, and the server does not learn of it.
+    /// Disconnects the client, but keeps the connection to the server open.
     pub fn cut_client(&self) {
         self.connection.alone.store(true, Ordering::SeqCst);
         let _ = self.connection.client.shutdown(Shutdown::Both);
     }
 
-    /// The server closes the queue that messages were got from, as one does that closes handles before it ends the work.
+    /// Sends the server an MQCLOSE for the queue that messages were retrieved from. This imitates a server
+    /// that closes handles before it ends the unit of work.
     pub fn close_queue(&self) -> io::Result<()> {
         self.connection.alone.store(true, Ordering::SeqCst);
         let header = HEADER[usize::from(self.segment[3] == b'M')];
-        // A transport header like that of the request, the API header with the handle, and no options.
+        // Copy the request's transport header, then add an API header with the handle, and no options.
         let mut close = self.segment[..header].to_owned();
         close.resize(header + 20, 0);
         let length = u32::try_from(close.len()).expect("it is short");
@@ -53,7 +54,7 @@ impl Held {
         (&self.connection.server).write_all(&close)
     }
 
-    /// The request is done, although the client has gone; waits until it is.
+    /// Disconnects the client, forwards the request anyway, and waits until the server has processed it.
     #[track_caller]
     pub fn finish_alone(self) {
         self.cut_client();

@@ -1,8 +1,9 @@
-//! The layering of architecture.md: which package may use which, where the outside world may be named, who reads a clock.
+//! Checks the layering of architecture.md: which packages may depend on each other, which may do I/O, and
+//! which code may read a clock.
 
 use crate::tidy::{File, Package, Path, Source};
 
-/// Which packages of ours the product of each may use.
+/// The workspace packages that each package's non-test code may use.
 const MAY_USE: &[(&str, &[&str])] = &[
     ("mq-wire", &[]),
     ("store-types", &[]),
@@ -14,7 +15,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("mqe-exits", &["mq-wire", "user-input"]),
     ("mqe-tls", &["user-input"]),
     ("mq-client", &["mq-channel", "mq-wire", "mqe-tls", "user-input"]),
-    // Only the batch and key types of the store.
+    // `pg-mirror` uses only the store's mirror interface, and `mqe` only its batch and key types.
     ("pg-mirror", &["mqe-tls", "store"]),
     ("mqe", &["mq-wire", "store", "store-types"]),
     ("qmgr", &["mq-wire", "mqsc", "store"]),
@@ -42,16 +43,16 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// What the packages of exits that are written as examples may use.
+/// The directory of the example exits, and the packages that they may use.
 const EXAMPLES: (&str, &[&str]) = ("exits/examples/", &["mq-wire", "mqe-exits", "mqe-gateway"]);
 
-/// The package that sees all.
+/// The package that may use all others.
 const TESTS: &str = "integration-tests";
 
-/// Packages without I/O, clock and randomness.
+/// The packages that must not use I/O, clocks or randomness.
 const PURE: &[&str] = &["mq-channel", "mq-wire", "mqe", "mqsc", "qmgr"];
 
-/// What pure packages must not name: paths that begin like this.
+/// The path prefixes that pure packages must not use.
 const IMPURE: &[&str] = &[
     "axum",
     "getrandom",
@@ -70,27 +71,27 @@ const IMPURE: &[&str] = &[
     "tokio_util",
 ];
 
-/// Of these, what is a value and opens nothing.
+/// The exceptions to `IMPURE`: plain value types that do no I/O.
 const VALUES: &[&str] =
     &["std::net::IpAddr", "std::net::Ipv4Addr", "std::net::Ipv6Addr", "std::net::SocketAddr"];
 
 /// Types whose `now` reads a clock.
 const CLOCKS: &[&str] = &["Instant", "SystemTime", "Timestamp", "Zoned"];
 
-/// The one file of the gateway that reads a clock.
+/// The only file of the gateway that may read a clock.
 const CLOCK: &str = "gateway/src/clock.rs";
 
-/// The package that may name sled.
+/// The only package that may use sled.
 const SLED: &str = "store";
 
-/// What is wrong with the layers, over manifests and what the sources name.
+/// Returns the layering violations in the manifests and in the paths that the sources use.
 pub fn layers(packages: &[Package], files: &[File]) -> Vec<String> {
     let mut problems = Vec::new();
     for package in packages {
         problems.extend(of_manifest(package, packages));
     }
     for file in files.iter().filter(|file| file.is_rust()) {
-        // The innermost: packages nest.
+        // Packages nest, so the file belongs to the innermost one.
         let owner = packages.iter().filter(|package| file.path.starts_with(&package.folder));
         if let Some(owner) = owner.max_by_key(|package| package.folder.len()) {
             problems.extend(of_source(owner, packages, file));
@@ -184,7 +185,8 @@ mod tests {
         Package { name: name.to_owned(), folder: folder.to_owned(), dependencies }
     }
 
-    /// Package, file and code in, whether something is wrong out.
+    /// Checks `code` as the file `path`. `expected` is part of the single expected violation, or `None` if
+    /// there must be none.
     fn check(path: &str, code: &str, expected: Option<&str>) {
         let packages = [
             package("qmgr", "gateway/crates/qmgr/", &[]),
@@ -277,7 +279,7 @@ mod tests {
         check(TESTS, "tests/", &["qmgr", "mq-client"], None);
     }
 
-    /// Asks cargo, because the result depends on features, which `MAY_USE` does not see.
+    /// Runs `cargo tree`, because the result depends on features, which `MAY_USE` does not cover.
     #[test]
     fn devices_and_exits_do_not_link_the_store() {
         for package in ["mqe-device", "mqe-exits"] {

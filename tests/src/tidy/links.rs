@@ -1,4 +1,4 @@
-//! Finds links and citations that lead nowhere: the repository must be readable on its own.
+//! Finds broken links and references to missing files, so that the repository is self-contained.
 
 use crate::tidy::{File, Source};
 
@@ -73,7 +73,7 @@ fn resolves(files: &[File], from: &File, link: &str) -> bool {
         .any(|file| file.path == target && has_anchor(file) || file.path.starts_with(&format!("{target}/")))
 }
 
-/// The anchor that common Markdown renderers give a heading.
+/// Returns the anchor that common Markdown renderers generate for a heading.
 fn slug(heading: &str) -> String {
     let text = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
     text.chars().filter(|c| c.is_alphanumeric() || "-_".contains(*c)).collect()

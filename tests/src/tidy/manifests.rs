@@ -1,4 +1,5 @@
-//! Rules over manifests: versions stand in the root alone, every package takes the workspace's lints.
+//! Checks the manifests. Versions appear only in the root manifest, and every package inherits the
+//! workspace's lints.
 
 use std::collections::BTreeSet;
 
@@ -6,18 +7,18 @@ use toml::{Table, Value};
 
 use crate::tidy::File;
 
-/// A package of the workspace, as far as layers are concerned.
+/// A workspace package, reduced to what the layering check needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Package {
-    /// Its name.
+    /// The package name.
     pub name: String,
-    /// Its folder, with `/` at the end.
+    /// The package directory, with a trailing `/`.
     pub folder: String,
-    /// What its product, not its tests, depends on.
+    /// The dependencies, excluding dev-dependencies.
     pub dependencies: BTreeSet<String>,
 }
 
-/// The packages; a manifest that cannot be read is reported by [`manifests`].
+/// Returns the packages. Skips manifests that cannot be parsed, which [`manifests`] reports.
 pub fn packages(files: &[File]) -> Vec<Package> {
     let packages = files.iter().filter(|file| file.is_manifest()).filter_map(|file| {
         let table: Table = file.text.parse().ok()?;
@@ -31,8 +32,8 @@ pub fn packages(files: &[File]) -> Vec<Package> {
     packages.collect()
 }
 
-/// The files without those of folders that are for somebody to copy, as the root manifest says: the rules of the house are not
-/// theirs.
+/// Returns the files that the checks apply to. This excludes the templates for users to copy, which the root
+/// manifest lists.
 pub fn members(files: &[File]) -> Vec<File> {
     let root = files.iter().find(|file| file.path == "Cargo.toml");
     let copied = root.and_then(|root| {
@@ -45,7 +46,7 @@ pub fn members(files: &[File]) -> Vec<File> {
     files.iter().filter(member).cloned().collect()
 }
 
-/// What is wrong with the manifests.
+/// Returns the violations in the manifests.
 pub fn manifests(files: &[File]) -> Vec<String> {
     let mut problems = Vec::new();
     for file in files.iter().filter(|file| file.is_manifest() && file.path != "Cargo.toml") {
@@ -70,13 +71,13 @@ pub fn manifests(files: &[File]) -> Vec<String> {
     problems
 }
 
-/// Whether an entry says `workspace = true` and names no source of its own.
+/// Returns `true` if an entry has `workspace = true` and no source of its own.
 fn from_workspace(entry: &Value) -> bool {
     let own = ["version", "path", "git", "registry"].iter().any(|key| entry.get(key).is_some());
     entry.get("workspace").and_then(Value::as_bool) == Some(true) && !own
 }
 
-/// Every table of dependencies with its name, those of targets too.
+/// Returns every dependency table with its name, including the target-specific ones.
 fn dependency_tables(manifest: &Table) -> Vec<(String, &Table)> {
     const KINDS: &[&str] = &["dependencies", "dev-dependencies", "build-dependencies"];
     let mut tables = Vec::new();

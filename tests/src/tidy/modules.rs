@@ -2,7 +2,7 @@
 
 use crate::tidy::{File, Source};
 
-/// From the top down.
+/// The module layers, from highest to lowest.
 const LAYERS: &[&[&str]] = &[
     &["cli", "config"],
     &["service"],
@@ -18,7 +18,7 @@ fn layer(module: &str) -> Option<usize> {
     LAYERS.iter().position(|layer| layer.contains(&module))
 }
 
-/// Finds imports in product code that point up or sideways.
+/// Finds imports in non-test code from the same or a higher layer.
 pub(super) fn module_layers(files: &[File]) -> Vec<String> {
     let mut problems = Vec::new();
     for file in files {

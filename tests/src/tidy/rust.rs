@@ -1,33 +1,33 @@
-//! Rust source as far as the rules need it: without comments and literals, product apart from tests, and the paths
-//! that it names, `use` trees spelt out.
+//! A minimal Rust scanner for the checks. It removes comments and literals, separates test code from product
+//! code, and lists the paths used, with `use` trees expanded.
 
 use crate::tidy::File;
 
-/// A Rust file, split. Both parts keep the lines of the file: what belongs to the other part, comments and the text of
-/// literals are blanks.
+/// A Rust file, split into product and test code. Both parts keep the file's line numbers, because comments,
+/// literals and the other part are replaced by spaces.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Source {
-    /// What the program is made of.
+    /// The code that is compiled into the product.
     pub product: String,
-    /// What only tests, benches and examples see.
+    /// The code that is compiled only for tests, benchmarks and examples.
     pub tests: String,
 }
 
-/// A path such as `std::fs::read` and the line on which it stands.
+/// A path such as `std::fs::read`, and the line on which it appears.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Path {
-    /// The line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// The path without spaces; a `*` of `use` is kept.
+    /// The path without spaces. The `*` of a glob import is kept.
     pub path: String,
 }
 
 impl Source {
-    /// Splits a file.
+    /// Splits a file into product and test code.
     pub fn of(file: &File) -> Self {
         let code = without_comments_and_literals(&file.text);
         let folders: Vec<_> = file.path.split('/').rev().skip(1).collect();
-        // The package of that name has its library in tests/src.
+        // This also matches the library of the test package, in `tests/src`.
         let for_tests = folders.iter().any(|folder| matches!(*folder, "tests" | "benches" | "examples"))
             || file.path.ends_with("/tests.rs");
         if for_tests {
@@ -36,14 +36,14 @@ impl Source {
         split_tests(&code)
     }
 
-    /// Every macro that is called and the line of the call.
+    /// Returns the name and line of every macro call.
     pub fn macros(code: &str) -> Vec<Path> {
         let tokens = tokens(code);
         let calls = tokens.windows(2).filter(|pair| pair[0].is_word() && pair[1].text == "!");
         calls.map(|pair| Path { line: pair[0].line, path: pair[0].text.to_owned() }).collect()
     }
 
-    /// Every path of two or more segments, and every single name that a `use` brings in.
+    /// Returns every path of two or more segments, and every single name that a `use` imports.
     pub fn paths(code: &str) -> Vec<Path> {
         let tokens = tokens(code);
         let mut paths = Vec::new();
@@ -110,7 +110,7 @@ fn plain_path(tokens: &[Token<'_>], mut at: usize) -> (String, usize) {
     (path, at + 1)
 }
 
-/// Spells out one tree of a `use`; says where it goes on.
+/// Expands one `use` tree into `paths`, and returns the index of the next token.
 fn use_tree(tokens: &[Token<'_>], mut at: usize, prefix: &str, paths: &mut Vec<Path>) -> usize {
     let mut path = prefix.to_owned();
     while let Some(token) = tokens.get(at) {
@@ -136,20 +136,20 @@ fn use_tree(tokens: &[Token<'_>], mut at: usize, prefix: &str, paths: &mut Vec<P
                     return if text_at(tokens, at) == "as" { at + 2 } else { at };
                 }
             }
-            // No `use` of a name, as in `impl Trait + use<'a>`.
+            // Not an import, as in `impl Trait + use<'a>`.
             _ => return at,
         }
     }
     at
 }
 
-/// Replaces comments and the text of string and character literals by blanks; lines stay.
+/// Replaces comments, string literals and character literals with spaces. Line breaks are kept.
 fn without_comments_and_literals(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut at = 0;
     while let Some(first) = text[at..].chars().next() {
         let rest = &text[at..];
-        // Most text cannot start a comment or a literal, and is copied in one piece.
+        // Copy text that cannot start a comment or a literal in one piece.
         let plain = rest.bytes().position(|byte| matches!(byte, b'/' | b'"' | b'\'' | b'r' | b'b' | b'c'));
         if plain != Some(0) {
             let length = plain.unwrap_or(rest.len());
@@ -179,7 +179,7 @@ fn without_comments_and_literals(text: &str) -> String {
     out
 }
 
-/// The same text with everything but line ends blank.
+/// Replaces every character except line breaks with a space.
 fn blank(text: &str) -> String {
     text.split('\n').map(|line| " ".repeat(line.chars().count())).collect::<Vec<_>>().join("\n")
 }
@@ -204,7 +204,7 @@ fn block_comment(text: &str) -> usize {
     text.len()
 }
 
-/// The length of a raw string such as `r#"..."#` or `br"..."`, if one begins here.
+/// Returns the length of the raw string, such as `r#"..."#` or `br"..."`, that `text` starts with, if any.
 fn raw_string(text: &str) -> Option<usize> {
     let prefix = ["br", "cr", "r"].into_iter().find(|prefix| text.starts_with(prefix))?;
     let hashes = text[prefix.len()..].chars().take_while(|c| *c == '#').count();
@@ -227,7 +227,7 @@ fn quoted(text: &str, mark: char) -> usize {
     text.len()
 }
 
-/// Whether a quotation mark begins a character and not a lifetime.
+/// Returns `true` if the quote at the start of `text` opens a character literal rather than a lifetime.
 fn is_character(text: &str) -> bool {
     let mut characters = text.chars().skip(1);
     match characters.next() {
@@ -237,7 +237,7 @@ fn is_character(text: &str) -> bool {
     }
 }
 
-/// Takes the items behind `#[cfg(test)]` apart from the rest.
+/// Separates the items marked `#[cfg(test)]` from the rest.
 fn split_tests(code: &str) -> Source {
     const MARK: &str = "#[cfg(test)]";
     let mut source = Source { product: String::new(), tests: String::new() };
@@ -256,8 +256,8 @@ fn split_tests(code: &str) -> Source {
     source
 }
 
-/// An item ends with a semicolon, or a comma, outside of braces, or with the brace that closes its first one, unless
-/// that is a tree of `use`.
+/// Returns the length of the item that `code` starts with. It ends at a semicolon or comma outside of
+/// brackets, or at the brace that matches its first one, unless the braces are a `use` tree.
 fn item_length(code: &str) -> usize {
     let (mut braces, mut others) = (0_i32, 0_i32);
     let mut of_use = false;

@@ -1,12 +1,13 @@
-//! Rules over files as text: how Rust files open and how long they are, what must not be left behind, and no path of
-//! the machine on which something was written.
+//! Text checks: module comments, file lengths, placeholders, and paths that are specific to a developer's
+//! host.
 
 use crate::tidy::{File, Path, Source};
 
-/// The most lines that a Rust file may have, rows of tables apart: a long list reads well.
+/// The maximum number of lines in a Rust file. Rows of constant tables do not count, because a long list is
+/// easy to read.
 const RUST_LINES_MAX: usize = 700;
 
-/// Every Rust file says what it is for, and is short enough to be read.
+/// Checks that every Rust file opens with a module comment and is not too long.
 pub fn openings_and_lengths(files: &[File]) -> Vec<String> {
     let mut problems = Vec::new();
     for File { path, text } in files.iter().filter(|file| file.is_rust()) {
@@ -22,14 +23,14 @@ pub fn openings_and_lengths(files: &[File]) -> Vec<String> {
     problems
 }
 
-/// A row of `constants!`: `NAME = 1, "what it is";`.
+/// Returns `true` for a row of `constants!`, such as `NAME = 1, "description";`.
 fn is_row(line: &str) -> bool {
     let name = line.trim_start().split(" = ").next().unwrap_or_default();
     let is_name = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_';
     line.ends_with("\";") && !name.is_empty() && name.chars().all(is_name)
 }
 
-/// Nothing is left to be done, no test is left out, and no test sleeps.
+/// Finds unimplemented code, ignored tests and tests that sleep.
 pub fn placeholders(files: &[File]) -> Vec<String> {
     let mut problems = Vec::new();
     for file in files.iter().filter(|file| file.is_rust()) {
@@ -49,7 +50,7 @@ pub fn placeholders(files: &[File]) -> Vec<String> {
                 }
             }
         }
-        // A benchmark may measure a sleeper, and the simulation sleeps in simulated time.
+        // A benchmark may sleep as part of its workload, and the simulation sleeps in simulated time.
         let may_sleep = ["/benches/", "/simulation/"].iter().any(|folder| file.path.contains(folder));
         for Path { line, path } in Source::paths(&source.tests).into_iter().filter(|_| !may_sleep) {
             if ["thread::sleep", "time::sleep"].iter().any(|sleep| path.ends_with(sleep)) {
@@ -63,11 +64,11 @@ pub fn placeholders(files: &[File]) -> Vec<String> {
     problems
 }
 
-/// Folders that exist on the machine of whoever wrote a file, not on the reader's. Put together, so that this file
-/// does not have them.
+/// Directories that are specific to the author's host. They are concatenated so that this file passes its own
+/// check.
 const MACHINE_FOLDERS: &[&str] = &[concat!("/", "work"), concat!("/", "tmp")];
 
-/// No text file names a path of a machine.
+/// Finds host-specific paths in text files.
 pub fn machine_paths(files: &[File]) -> Vec<String> {
     let mut problems = Vec::new();
     for file in files {
@@ -80,13 +81,14 @@ pub fn machine_paths(files: &[File]) -> Vec<String> {
     problems
 }
 
-/// Whether the folder stands there by itself: not within a longer path, not as the beginning of a longer name.
+/// Returns `true` if `line` contains `folder` as a path root, rather than inside a longer path or as the
+/// prefix of a longer name.
 fn names_folder(line: &str, folder: &str) -> bool {
     let part_of_name = |c: char| c.is_alphanumeric() || matches!(c, '_' | '-' | '.' | '~');
     line.match_indices(folder).any(|(at, _)| {
         let before = line[..at].chars().next_back();
         let behind = line[at + folder.len()..].chars().next();
-        // Behind a closing bracket or brace the path goes on from something that is not of the machine.
+        // After a closing bracket or brace, the path continues from a variable or placeholder.
         !before.is_some_and(|c| part_of_name(c) || matches!(c, '}' | ']' | ')'))
             && !behind.is_some_and(part_of_name)
     })

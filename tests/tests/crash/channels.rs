@@ -1,5 +1,5 @@
-//! Queue managers that are killed (SIGKILL) while messages go through their channels, at each step of a batch and at random: every
-//! message arrives once, and in order, and nobody has to resolve a batch.
+//! Kills queue managers with SIGKILL while their channels carry messages, at each step of a batch and at
+//! random. Every message must arrive once and in order, without an operator having to resolve a batch.
 
 use std::time::{Duration, Instant};
 
@@ -15,10 +15,11 @@ use rand::RngExt;
 use crate::GATEWAY;
 
 const TIME: Duration = Duration::from_secs(120);
-/// Messages that an application puts between two kills, in one unit of work: it is there as a whole, or not at all.
+/// The number of messages put between two kills. They form one unit of work, so either all of them are stored
+/// or none.
 const UNIT: usize = 40;
 
-/// What is on its way when the fault comes. Three messages go, in batches of two.
+/// The segment that is in flight when the fault occurs. Three messages are sent, in batches of two.
 #[derive(Debug, Clone, Copy)]
 enum Step {
     /// The n-th message.
@@ -47,7 +48,7 @@ fn row_a_cut_or_kill_after_the_senders_commit() {
     matrix(Step::Message(3));
 }
 
-/// Each kind of channel is brought to the step; then its link is cut, or one of its ends is killed, or both are.
+/// Runs each kind of channel up to `step`, and then drops the link, kills either end, or kills both.
 fn matrix(step: Step) {
     let mut ends = ["QM.ONE", "QM.TWO"].map(|name| queue_manager(GATEWAY, name));
     ends.iter_mut().for_each(Service::restart);
@@ -60,7 +61,8 @@ fn matrix(step: Step) {
             (Step::Message(n), true) | (Step::Confirmation(n), false) => Fault::HoldRequest(n),
             (Step::Message(n), false) | (Step::Confirmation(n), true) => Fault::HoldFromServer(n),
         };
-        // Until all has gone through and is confirmed. A requester does not call again by itself.
+        // Waits until all messages are sent and confirmed. A requester does not reconnect automatically, so
+        // it is started again.
         let settle = |[one, two]: &[Service; 2]| {
             wait::until(&format!("{name} at rest"), TIME, || {
                 if kind.is_requested() {
@@ -110,7 +112,7 @@ fn a_chain_of_queue_managers_is_exact_through_kills() {
     let begun = Instant::now();
     let (mut put, mut got) = (0, Vec::new());
     for _ in 0..kills {
-        // Nobody is killed while the application puts: what is tested is the way from there on.
+        // Do not kill during the put, because only the channels are under test.
         put_numbers(&chain[0], "QM.THREE", put..put + UNIT);
         put += UNIT;
         wait::pause(Duration::from_micros(rng.random_range(0..60_000)));
@@ -131,7 +133,7 @@ fn a_chain_of_queue_managers_is_exact_through_kills() {
     }
 }
 
-/// In one unit of work.
+/// Puts one message for each number, in one unit of work.
 pub(crate) fn put_numbers(first: &Service, q_mgr: &str, numbers: std::ops::Range<usize>) {
     let mut app = app(first);
     let handle = app.open("DEV.QUEUE.1", q_mgr, OpenOptions::OUTPUT).unwrap();
@@ -141,7 +143,7 @@ pub(crate) fn put_numbers(first: &Service, q_mgr: &str, numbers: std::ops::Range
     app.commit().unwrap();
 }
 
-/// What is there.
+/// Gets all available messages, and appends their numbers to `got`.
 pub(crate) fn take(last: &Service, got: &mut Vec<usize>, wait: Duration) {
     let mut app = app(last);
     let handle = app.open("DEV.QUEUE.1", "", OpenOptions::INPUT_SHARED).unwrap();

@@ -1,6 +1,6 @@
-//! A batch is prepared, the gateway is killed, and before it comes back the sync queue or the transmission queue is not what it
-//! was: cleared by an operator, or its messages have expired. Nothing is doubled, and the source goes on by itself
-//! (exactly-once.md#sources).
+//! Kills the gateway with a batch prepared, and changes the sync queue or the transmission queue before the
+//! restart. Either an operator clears it, or its messages expire. No message may be duplicated, and the
+//! source must resume automatically (exactly-once.md#sources).
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use crate::world::{TIME, World};
 const SYNC: &str = "MQE.SYNCQ";
 const TRANSMISSION: &str = "GATE1";
 
-/// A batch of two messages is prepared, and its unit of work has ended so; the gateway is down.
+/// Prepares a batch of two messages and kills the gateway. The remote unit of work is committed if
+/// `committed` is set, and backed out otherwise.
 fn prepared(md: &Mqmd, committed: bool) -> World {
     let mut world = World::new("wait_seconds = 1");
     world.cuts.arm(Fault::HoldCommit(1), None);
@@ -24,7 +25,8 @@ fn prepared(md: &Mqmd, committed: bool) -> World {
     world
 }
 
-/// The gateway comes back; what is put now comes behind what is expected.
+/// Puts one more message and restarts the gateway. Asserts that `expected` is delivered, followed by that
+/// message.
 fn goes_on(mut world: World, expected: &[&str], what: &str) {
     world.put(&["behind"]);
     world.gateway.restart();
@@ -42,7 +44,8 @@ fn row_a_sync_queue_that_was_cleared_with_a_batch_prepared_is_replaced_by_the_me
     }
 }
 
-/// Of puts that were under way nobody knows but who looks: they are neither lost nor put twice by a guess (exactly-once.md#device-to-mq).
+/// Only an operator can find out whether the puts in flight were committed. The gateway must not guess,
+/// because that could lose or duplicate them (exactly-once.md#device-to-mq).
 #[test]
 fn row_a_sync_queue_that_was_cleared_with_puts_under_way_waits_for_an_operators_word() {
     for (committed, word) in [(true, "drained"), (false, "again")] {
@@ -69,15 +72,16 @@ fn row_a_sync_queue_that_was_cleared_with_puts_under_way_waits_for_an_operators_
 
 #[test]
 fn row_a_transmission_queue_that_was_cleared_with_a_batch_prepared_gives_nothing_twice() {
-    // The sync message says that nothing was committed: who cleared the queue wanted them gone.
+    // The sync message shows that nothing was committed, so the messages that the operator cleared must not
+    // be delivered.
     let mut world = prepared(&persistent(), false);
     assert_eq!(world.app.drain(TRANSMISSION).len(), 2);
     goes_on(world, &[], "cleared");
-    // Neither is left: they look as if they had been committed.
+    // Neither the messages nor the sync message remain, which is indistinguishable from a commit.
     let mut world = prepared(&persistent(), false);
     assert_eq!((world.app.drain(TRANSMISSION).len(), world.app.drain(SYNC).len()), (2, 2));
     goes_on(world, &["one", "two"], "both cleared");
-    // One is left: none was committed.
+    // One message remains, which proves that the batch was not committed.
     let mut world = prepared(&persistent(), false);
     let queue = world.app.open(TRANSMISSION, "", OpenOptions::INPUT_SHARED).unwrap();
     world.app.get_one(queue, Duration::ZERO);
@@ -95,7 +99,8 @@ fn row_messages_that_expired_with_their_batch_prepared_hold_up_nothing() {
         if cleared {
             world.app.drain(SYNC);
         }
-        // Also those that were committed are over by then: this one is younger than they are.
+        // This message is newer than the batch, so once it has expired, the committed messages have expired
+        // too.
         world.put_as(&soon, &["younger"]);
         let queue = world.app.open(TRANSMISSION, "", OpenOptions::BROWSE).unwrap();
         wait::until("expired messages", TIME, || {

@@ -1,6 +1,6 @@
-//! The connections between a gateway and its queue manager are cut at every single request, before it and with its answer
-//! lost, and MQCMIT is answered with "backed out" and with other failures: after each of them exactly one copy, both ways
-//! (exactly-once.md#device-to-mq).
+//! Drops the connections between a gateway and its queue manager at every request, both before the request
+//! and before its reply. Also makes MQCMIT report a backout or another failure. Each message must still
+//! arrive exactly once, in both directions (exactly-once.md#device-to-mq).
 
 use std::time::Duration;
 
@@ -9,9 +9,10 @@ use integration_tests::{tools, wait};
 
 use crate::world::{DEAD, TIME, World};
 
-/// A round needs fewer requests than these: the gets, dead letter, sync message and MQCMIT of both connections.
+/// An upper bound on the requests in a round: the gets, the dead letter, the sync message and the MQCMIT on
+/// both connections.
 const REQUESTS: u32 = 20;
-/// And so many are connecting and recovery at least.
+/// A lower bound on the requests needed to connect and recover.
 const RECOVERY: u32 = 14;
 
 struct Rounds {
@@ -24,7 +25,8 @@ impl Rounds {
         Self { world: World::new(source), round: 0 }
     }
 
-    /// Two messages down, one dead letter, one message up; what arrives is just that.
+    /// Sends two messages to the device, one dead letter and one message from the device. Asserts that
+    /// exactly these arrive.
     fn round(&mut self, fault: Fault, then: Option<Fault>) {
         self.round += 1;
         let round = self.round;
@@ -47,7 +49,7 @@ impl Rounds {
         }
     }
 
-    /// Nothing is left, and nothing comes twice.
+    /// Asserts that no message remains and that none was delivered twice.
     fn end(mut self) {
         let device = self.world.device();
         let World { hq, gateway, app, .. } = &mut self.world;
@@ -73,7 +75,7 @@ fn acceptance_03_a_cut_at_any_request_or_answer_leaves_exactly_one_copy() {
         }
     }
     eprintln!("cuts: {cut} of {} rounds were cut", rounds.round);
-    // The last ones may be behind all that a round needs.
+    // The highest request numbers may not be reached in a round.
     assert!(2 * cut > rounds.round);
     rounds.end();
 }
@@ -87,7 +89,8 @@ fn row_a_unit_of_work_that_is_backed_out_instead_of_committed_goes_again() {
     rounds.end();
 }
 
-/// Any other reason does not say whether it was committed: it was, and the messages are neither lost nor there twice.
+/// Any reason other than 2003 leaves the outcome unknown. Here the commit succeeded, and the messages must be
+/// neither lost nor duplicated.
 #[test]
 fn row_a_commit_that_is_answered_with_another_failure_is_looked_up() {
     let mut rounds = Rounds::new("wait_seconds = 1");
@@ -98,7 +101,8 @@ fn row_a_commit_that_is_answered_with_another_failure_is_looked_up() {
     rounds.end();
 }
 
-/// The connection breaks with the answer to MQCMIT lost or not sent, and again at each step of the recovery.
+/// The connection breaks around MQCMIT, with the request or its reply lost, and breaks again at each step of
+/// the recovery.
 #[test]
 fn row_a_cut_between_the_steps_of_recovery_decides_nothing_wrong() {
     let step = tools::count(3, 6) as usize;

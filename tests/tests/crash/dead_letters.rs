@@ -1,4 +1,5 @@
-//! The dead-letter handler and its queue manager, killed (SIGKILL) at random while letters are on their way.
+//! Kills the dead-letter handler and its queue manager with SIGKILL, at random moments while dead letters are
+//! being processed.
 
 use std::process::Command;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use crate::{CONFIG, GATEWAY};
 
 const DEAD: &str = "DEV.DEAD.LETTER.QUEUE";
 const TIME: Duration = Duration::from_secs(120);
-/// Letters that wait when a handler starts: several units of work.
+/// The number of dead letters waiting when a handler starts, enough for several units of work.
 const BACKLOG: u64 = 400;
 
 #[test]
@@ -67,7 +68,8 @@ fn handler(service: &Service) -> Process {
     Process::start("handler", command, service.folder())
 }
 
-/// What has arrived, once the queue manager has noticed that the handler is gone.
+/// Waits until the queue manager has noticed that the handler is gone, and appends the messages that have
+/// arrived to `got`.
 fn take(service: &Service, got: &mut Vec<u64>) {
     let readers = format!("DISPLAY QSTATUS({DEAD}) IPPROCS");
     wait::until("the end of the handler's work", TIME, || {

@@ -1,6 +1,9 @@
-//! Two fleets in both directions, one with bodies that have files of their own, while the service is killed under them.
-//! Segments are small, so that compaction, reuse and checkpoints come between the kills, and offline devices are offloaded at
-//! once. Before each start the sled folder is, in turn, kept, deleted, replaced by an older copy, and corrupted.
+//! Kills the gateway while two fleets exchange messages in both directions. One fleet's bodies are large
+//! enough to be stored in separate files.
+//!
+//! Segments are small, so that compaction, segment reuse and checkpoints happen between the kills, and
+//! offline devices are offloaded immediately. Before each start, the sled directory is in turn kept, deleted,
+//! replaced by an older copy, or corrupted.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,14 +21,14 @@ use crate::fleet::{Fleet, exact};
 use crate::folders::{INDEX, assert_clean, copy_folder};
 use crate::{CONFIG, GATEWAY};
 
-/// A start serves something within this.
+/// The timeout for progress after a start.
 const PROGRESS: Duration = Duration::from_secs(60);
-/// A fleet that is not disturbed any more comes to its end.
+/// The timeout for a fleet to finish once the kills have stopped.
 const END: Duration = Duration::from_secs(400);
-/// One life of so many lasts until the store has done of everything something.
+/// One in this many gateway processes runs until the store has done every kind of maintenance.
 const LONG_LIFE: u32 = 20;
 
-/// What the store has done of its own, in all lives together; the newest is not in the sums yet.
+/// The store's maintenance counters. `sums` covers the killed processes, and `newest` the current one.
 #[derive(Debug, Default)]
 struct Upkeep {
     sums: Figures,
@@ -48,7 +51,7 @@ impl Figures {
     fn of(store: &Value, index: &Value) -> Self {
         let number = |name: &str| store[name].as_u64().unwrap();
         Self {
-            // That of the start is no news.
+            // Do not count the checkpoint written at startup.
             checkpoints: number("checkpoints") - 1,
             compacted: number("compacted"),
             recycled: number("recycled"),
@@ -77,13 +80,13 @@ impl Figures {
 }
 
 impl Upkeep {
-    /// Looks at the service; how many records it has written.
+    /// Samples the service's counters, and returns the number of records that it has written.
     #[track_caller]
     fn look(&mut self, service: &Service) -> u64 {
         let status = service.status();
         let before = self.newest.body_files;
         self.newest = Figures::of(&status["store"], &crate::index::report(service));
-        // The only one that goes down again.
+        // This is the only value that can decrease, so keep its maximum.
         self.newest.body_files = self.newest.body_files.max(before);
         status["store"]["records"].as_u64().unwrap()
     }
@@ -93,7 +96,7 @@ impl Upkeep {
     }
 }
 
-/// A fleet that runs, and where its report will be.
+/// A running fleet and the path of its report.
 type Running = (Process, PathBuf);
 
 #[test]
@@ -106,7 +109,7 @@ fn every_message_once_in_both_directions_through_kills() {
     let (mut killed, mut fleets) = (0, 0);
     let mut upkeep = Upkeep::default();
     let begun = Instant::now();
-    // Fleets that are through before the last kill are followed by others over the same data.
+    // If the fleets finish before the last kill, start new ones on the same data directory.
     while killed < kills {
         fleets += 1;
         let mut running = start(&service, fleets, seed.number);
@@ -132,7 +135,7 @@ fn every_message_once_in_both_directions_through_kills() {
     upkeep.life_ended();
     eprintln!("crash_devices: {killed} kills, {fleets} fleets, {:?}, {:?}", begun.elapsed(), upkeep.sums);
     assert!(upkeep.sums.has_all(), "{:?}", upkeep.sums);
-    // A few lives may be looked at while none waits.
+    // A short run may never sample the status while a body file exists.
     assert!(killed < 100 || upkeep.sums.body_files > 0, "{:?}", upkeep.sums);
     let Figures { index_reused, index_rebuilds, entries_read, .. } = upkeep.sums;
     assert!(index_rebuilds > 1 && (killed < 100 || index_reused.min(entries_read) > 0), "{:?}", upkeep.sums);
@@ -140,7 +143,7 @@ fn every_message_once_in_both_directions_through_kills() {
     assert_clean(&service.data(), service.folder());
 }
 
-/// One fleet of many devices, one of few and long messages; both have begun.
+/// Starts one fleet with many devices and one with a few large messages, and waits until both are sending.
 #[track_caller]
 fn start(service: &Service, number: u64, seed: u64) -> [Running; 2] {
     let seed = seed.wrapping_add(number);
@@ -152,19 +155,19 @@ fn start(service: &Service, number: u64, seed: u64) -> [Running; 2] {
     [(many, "many"), (long, "long")].map(|(fleet, name)| {
         let accepted = accepted(service);
         let running = fleet.start(service, &format!("fleet-{name}-{number}"));
-        // A fleet that finds no queue manager when it begins is right to give up.
+        // A fleet exits if the queue manager is down when it starts, so do not kill before it has connected.
         wait::until("messages of the fleet", PROGRESS, || (self::accepted(service) > accepted).then_some(()));
         running
     })
 }
 
-/// Messages that were taken in for devices since the data directory was made.
+/// Returns the number of messages accepted for devices since the data directory was created.
 #[track_caller]
 fn accepted(service: &Service) -> u64 {
     service.status()["area"]["ends"]["accepted"].as_u64().unwrap_or(0)
 }
 
-/// Waits until so many records more were written; false if the fleets have come to their end.
+/// Waits until `records` more records are written. Returns `false` if the fleets finish first.
 #[track_caller]
 fn serves(service: &Service, fleets: &mut [Running], records: u64, upkeep: &mut Upkeep) -> bool {
     let wanted = upkeep.look(service) + records;
@@ -176,7 +179,7 @@ fn serves(service: &Service, fleets: &mut [Running], records: u64, upkeep: &mut 
     })
 }
 
-/// Waits until the store has compacted and used again, or the fleets have come to their end.
+/// Waits until the store has compacted and reused segments, or the fleets have finished.
 #[track_caller]
 fn lives_long(service: &Service, fleets: &mut [Running], upkeep: &mut Upkeep) {
     wait::until("upkeep of the store", PROGRESS, || {
@@ -186,7 +189,7 @@ fn lives_long(service: &Service, fleets: &mut [Running], upkeep: &mut Upkeep) {
     });
 }
 
-/// Keeps the sled folder, deletes it, replaces it by an older copy, or overwrites a part of each of its files.
+/// Keeps the sled directory, deletes it, replaces it with an older copy, or overwrites parts of its files.
 fn tamper_with_index(service: &Service, kill: u32, rng: &mut StdRng) {
     let (index, older) = (service.data().join(INDEX), service.folder().join("older-index"));
     let replace = |from, to| {

@@ -1,5 +1,5 @@
-//! `device-sim fleet`: many devices, faulty connections, and a ledger that is exact; and that the ledger would find it
-//! if it were not.
+//! Runs `device-sim fleet` with many devices and faulty connections, and checks that its ledger is exact.
+//! Also checks that the ledger detects errors.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,32 +13,33 @@ use serde_json::Value;
 
 use crate::{DEVICE_SIM, GATEWAY};
 
-/// Queues of each device.
+/// The number of queues per device.
 pub(crate) const QUEUES: u32 = 2;
 
-/// A fleet under test: what `device-sim fleet` is told.
+/// The arguments of a `device-sim fleet` run.
 #[derive(Debug, Clone)]
 pub(crate) struct Fleet {
     pub(crate) devices: u32,
-    /// Messages of each queue and way.
+    /// The number of messages per queue and direction.
     pub(crate) messages: u32,
-    /// Bytes of a message.
+    /// The size of a message, in bytes.
     pub(crate) size: u32,
-    /// Messages of a unit of work: one of many long ones would never end between two kills.
+    /// The number of messages per unit of work. A unit of many large messages would never complete between
+    /// two kills.
     pub(crate) unit: u32,
     pub(crate) faults: &'static str,
-    /// What the names of its devices begin with: another fleet on the same data has other devices.
+    /// The prefix of the device names. Fleets that share a data directory need different prefixes.
     pub(crate) prefix: String,
     pub(crate) seed: u64,
 }
 
 impl Fleet {
-    /// Starts it; the report is a file of the service's folder.
+    /// Starts the fleet. Returns its process and the path of its report, which is in the service's folder.
     pub(crate) fn start(&self, service: &Service, name: &str) -> (Process, PathBuf) {
         self.start_between(service, service, name)
     }
 
-    /// The same; its applications are at another queue manager than the gateway's.
+    /// Like `start`, but the applications connect to the separate queue manager `mq`.
     pub(crate) fn start_between(&self, service: &Service, mq: &Service, name: &str) -> (Process, PathBuf) {
         let report = service.folder().join(format!("{name}.json"));
         let mut command = Command::new(DEVICE_SIM);
@@ -47,7 +48,8 @@ impl Fleet {
         command.args(["--queues", &QUEUES.to_string(), "--device-prefix", &self.prefix]);
         command.args(["--devices", &self.devices.to_string(), "--messages", &self.messages.to_string()]);
         command.args(["--size", &self.size.to_string(), "--unit", &self.unit.to_string()]);
-        // The last look of one fleet takes longer than a life in which another one still makes records.
+        // `--give-up` is long because one fleet's final check can take longer than the time between kills,
+        // while another fleet is still writing records.
         command.args(["--online", "0.5", "--direction", "both", "--give-up", "300"]);
         command.args(["--seed", &self.seed.to_string(), "--report"]).arg(&report);
         command.args(["--faults", self.faults]);
@@ -55,7 +57,7 @@ impl Fleet {
     }
 }
 
-/// The report of a fleet that has ended, after it was found to be exact.
+/// Waits for a fleet to finish, asserts that its ledger is exact, and returns its report.
 #[track_caller]
 pub(crate) fn exact(fleet: Process, report: &Path, within: Duration) -> Value {
     let ended = fleet.wait(within);

@@ -1,4 +1,4 @@
-//! Data directories from outside: copied, and checked.
+//! Helpers that copy and check data directories.
 
 use std::fs;
 use std::path::Path;
@@ -9,12 +9,12 @@ use integration_tests::process::Process;
 
 use crate::GATEWAY;
 
-/// The folder of the data directory that can be lost.
+/// The subdirectory that holds the sled index, which can be rebuilt if it is lost.
 pub(crate) const INDEX: &str = "index";
-/// A check reads everything.
+/// The timeout for `store check`, which reads the whole store.
 const TIME: Duration = Duration::from_secs(120);
 
-/// A copy with everything in it.
+/// Copies a directory recursively.
 pub(crate) fn copy_folder(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
@@ -28,7 +28,7 @@ pub(crate) fn copy_folder(from: &Path, to: &Path) {
     }
 }
 
-/// `store check` of a stopped data directory finds nothing.
+/// Asserts that `store check` finds no damage in the data directory of a stopped gateway.
 #[track_caller]
 pub(crate) fn assert_clean(data: &Path, folder: &Path) {
     let mut command = Command::new(GATEWAY);

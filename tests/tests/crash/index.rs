@@ -1,4 +1,5 @@
-//! The queues of offline devices are read from sled, and the journal decides when the two disagree.
+//! Checks that the queues of offline devices are read from sled, and that the journal takes precedence when
+//! the two disagree.
 
 use std::fs;
 use std::path::Path;
@@ -19,7 +20,7 @@ use crate::{CONFIG, DEVICE_SIM, GATEWAY};
 const QUEUES: [&str; 3] = ["DEV.QUEUE.1", "EARLY", "LATE"];
 const DEVICES: [&str; 2] = ["DEV00001", "DEV00002"];
 
-/// A service on this directory, with an MQSC script.
+/// Starts a service on `data` with an MQSC script, and connects an application.
 #[track_caller]
 fn start(data: &Path, script: &str) -> (Service, Mq) {
     let service = Service::prepare(GATEWAY).with_data(data).with_config(CONFIG);
@@ -37,7 +38,7 @@ fn put(app: &mut Mq, to: &str, at: &str, texts: &[&str]) {
     }
 }
 
-/// All that a store holds, as its users see it: it is taken out.
+/// Drains a store through its public interfaces, and returns everything that it held.
 #[track_caller]
 fn content(data: &Path) -> Value {
     let (mut service, mut app) = start(data, "");
@@ -87,12 +88,12 @@ fn an_index_of_a_later_moment_changes_nothing() {
     assert_eq!(found, expected);
 }
 
-/// What sled holds.
+/// Returns the statistics of the sled index.
 pub(crate) fn report(service: &Service) -> Value {
     serde_json::from_str(&service.get("/store/index").1).unwrap()
 }
 
-/// Waits until this many devices have left memory and the write buffer is flushed.
+/// Waits until `devices` devices are evicted from memory and the write buffer is flushed.
 fn wait_until_flushed(service: &Service, devices: u64) {
     wait::until("the flush", Duration::from_secs(60), || {
         let area = service.status()["area"].clone();

@@ -1,6 +1,9 @@
-//! The gateway has lost its connection at some step, and the queue manager does not know of it yet: of a batch, of a put, of a
-//! recovery that had just begun. While the old side is there nothing is decided wrong, and when it ends, late or never having
-//! got the request, there is exactly one copy (exactly-once.md#device-to-mq).
+//! Half-open connections: the gateway loses its connection during a batch, a put or a recovery, but the queue
+//! manager has not noticed yet.
+//!
+//! The gateway must make no wrong decision while the old connection exists. When that closes, each message
+//! must arrive exactly once, whether the last request was processed late or not at all
+//! (exactly-once.md#device-to-mq).
 
 use std::time::Duration;
 
@@ -10,22 +13,26 @@ use integration_tests::{tools, wait};
 
 use crate::world::{BATCH_REQUESTS, DEAD, TIME, World};
 
-/// One MQGET waits as long as it may: an idle source sends nothing that would count.
+/// The maximum MQGET wait, so that an idle source sends no requests that the proxy would count.
 const PATIENT: &str = "wait_seconds = 300";
-/// Much less than a call waits for its answer.
+/// A timeout that is much shorter than the time a call waits for its reply.
 const AT_ONCE: Duration = Duration::from_secs(20);
-/// What the source says while an old connection has the transmission queue, and both while an old unit of work has the sync message.
+/// Parts of retry reasons. The source reports `IN_USE` while an old connection has the transmission queue
+/// open. Source and outbox report `NOT_FINISHED` while an old unit of work holds the sync message.
 const IN_USE: &str = "2042";
 const NOT_FINISHED: &str = "waiting for an earlier unit of work";
-/// What the log says of a sync queue without its message.
+/// The log message for a sync queue without its sync message.
 const CLEARED: &str = "the sync message is missing";
-/// A put of the outbox: MQPUT1, the sync message replaced with MQPUT and MQGET, MQCMIT.
+/// The number of requests in an outbox put: MQPUT1, an MQPUT and an MQGET that replace the sync message, and
+/// MQCMIT.
 const PUT_REQUESTS: u32 = 4;
-/// Connecting, and recovery until the sync message has been seen: of the source, and of the outbox.
+/// The number of requests from connecting until recovery has seen the sync message, for the source and for
+/// the outbox.
 const SOURCE_RECOVERY: u32 = 10;
 const OUTBOX_RECOVERY: u32 = 9;
 
-/// The held request or answer was to be the connection's last: it is done all the same, or is not done ever.
+/// Closes the old connection. If `is_done` is set, the held segment is forwarded first, and otherwise it is
+/// discarded.
 fn end(held: Held, is_done: bool) {
     if is_done {
         held.finish_alone();
@@ -51,8 +58,8 @@ fn comes_once(world: &mut World, queue: &str, what: &str) {
     assert_eq!(found.len(), 1, "{what}");
 }
 
-/// The connection of source or outbox is gone, and it has tried again now, not when its time has come: it runs, or waits for the
-/// old connection.
+/// Disconnects the source or outbox from the old connection, and triggers an immediate retry. Returns once it
+/// is running or is waiting for the old connection.
 #[track_caller]
 fn loses(world: &World, kind: &str, held: &Held, what: &str) {
     held.cut_client();
@@ -88,7 +95,8 @@ fn row_while_the_old_connection_is_there_the_source_waits_at_any_step_of_a_batch
     assert_eq!(world.app.drain(DEAD).len(), 0);
 }
 
-/// A message that an unfinished unit of work has, a browse that was not answered: neither is a sync queue that was cleared.
+/// Neither a sync message locked by an unfinished unit of work nor a browse without a reply may be mistaken
+/// for a cleared sync queue.
 #[test]
 fn row_a_recovery_that_is_left_open_at_any_step_decides_nothing_wrong() {
     let mut world = World::new(PATIENT);
@@ -113,7 +121,8 @@ fn row_a_recovery_that_is_left_open_at_any_step_decides_nothing_wrong() {
     assert!(!world.gateway.log().contains(CLEARED), "{}", world.gateway.log());
 }
 
-/// Nothing is cut: the queue manager does not answer. An operator need not wait for that, and decides nothing wrong.
+/// The connection stays open, but the queue manager does not respond. An operator can stop the source without
+/// waiting, and delivery remains exactly once.
 #[test]
 fn row_a_recovery_that_hangs_can_be_stopped_at_any_step() {
     let mut world = World::new(PATIENT);

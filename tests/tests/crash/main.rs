@@ -1,7 +1,7 @@
-//! `kill -9` at random moments, again and again, and a ledger that must be exact afterwards. Short by default; the
-//! numbers of a release with `MQE_TESTS=full`.
+//! Crash tests. They send SIGKILL repeatedly at random moments, and then check that the ledger is exact. They
+//! are short by default, and run the full counts with `MQE_TESTS=full`.
 
-// Helpers of tests fail as loudly as the tests.
+// Test helpers panic on failure, as the tests do.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails loudly")]
 
 mod channels;
@@ -25,7 +25,7 @@ mod thermostat;
 mod triggers;
 mod world;
 
-/// Segments as small as they may be: then there are many.
+/// The minimum segment size, so that the journal has many segments.
 const CONFIG: &str = "[store]\nsegment_bytes = 1048576\n";
 /// The gateway under test.
 const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");

@@ -1,4 +1,5 @@
-//! An offline device moves between two processes, and at each frame between them one is killed or frozen, or the link is cut.
+//! Moves an offline device between two gateway processes. At each frame between them, one gateway is killed
+//! or frozen, or the link is dropped.
 
 use std::time::Duration;
 
@@ -15,10 +16,11 @@ use mqe::{DeviceMessage, Incarnation, SessionId, Uid};
 use crate::GATEWAY;
 
 const TIME: Duration = Duration::from_secs(60);
-/// ASK, BEGIN, a batch and END, each with its answer.
+/// The number of frames in a move: ASK, BEGIN, one batch and END, each with its response.
 const MOVE_FRAMES: usize = 8;
 
-/// A device with a message in doubt that it has, one that it has not, one that waits, and a put that it will repeat.
+/// A device with two messages in doubt, of which it has stored one, a third message waiting, and a put that
+/// it will repeat.
 struct Case {
     name: String,
     frames: Frames,
@@ -34,7 +36,8 @@ impl Case {
         Self { name, frames, stored }
     }
 
-    /// The device finds all once and in order at this gateway, and the other one has nothing left.
+    /// Asserts that the device receives every message once and in order from gateway `home`, and that nothing
+    /// remains on the other gateway.
     #[track_caller]
     fn check(self, gates: [&Service; 2], home: usize) {
         let Self { name, frames, stored } = self;
@@ -70,13 +73,13 @@ fn give(gate: &Service, device: &str, texts: &[&'static str]) {
     gate.wait_until_handed_over();
 }
 
-/// Each frame with each blow; in the short run with one of them.
+/// Returns every combination of frame and fault. The short run uses one fault per frame.
 fn cases(frames: usize) -> impl Iterator<Item = (usize, usize)> {
     let all = (0..frames).flat_map(|frame| [0, 1, 2].map(|blow| (frame, blow)));
     all.filter(|(frame, blow)| tools::full() || frame % 3 == *blow)
 }
 
-/// Kills the old gateway, the new one, or none.
+/// Kills and restarts the old gateway (0), the new gateway (1), or neither (2).
 fn strike(peers: &mut Peers, blow: usize) {
     if let Some(gate) = peers.gates.get_mut(blow) {
         gate.kill();
@@ -112,10 +115,10 @@ fn row_a_kill_or_a_cut_at_any_frame_of_a_move_or_of_forwarding_leaves_exactly_on
 #[test]
 fn row_a_kill_or_a_cut_at_any_frame_of_an_abandoned_move_leaves_exactly_one_copy() {
     let mut peers = Peers::start(GATEWAY);
-    // ASK and ABANDON with their answers, then the move back.
+    // ASK and ABANDON with their responses, then the move back.
     for (frame, blow) in cases(4 + MOVE_FRAMES) {
         let case = Case::new(&peers.gates[0], format!("DEV{frame}.{blow}"));
-        // The other gateway has the batch, and its answer is lost.
+        // The other gateway has received the batch, and its response is lost.
         let (name, trap) = (&case.name, peers.switch.hold_after(5));
         peers.move_device(0, &format!("{name} --to GATE2 --wait 0")).succeeded();
         let held = trap.recv_timeout(TIME).unwrap();
@@ -159,7 +162,8 @@ fn row_an_active_node_that_is_frozen_at_any_frame_of_a_move_leaves_exactly_one_c
     let switch = Switch::default();
     let mut gates = with_standbys(&cluster, &switch);
     let all = (0..MOVE_FRAMES).flat_map(|frame| [(frame, 0), (frame, 1)]);
-    // The short run freezes the sender before it hears of the batch, and the receiver before it gets END.
+    // The short run freezes the sender before it receives the response to the batch, and the receiver before
+    // it receives END.
     for (frame, side) in all.filter(|case| tools::full() || [(5, 0), (6, 1)].contains(case)) {
         let mut active = gates.each_mut().map(Nodes::active);
         let old = &gates[0][active[0]];

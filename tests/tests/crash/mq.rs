@@ -1,5 +1,5 @@
-//! IBM's classes put and get numbered persistent messages in units of work while the service is killed: nothing lost,
-//! nothing doubled, order kept.
+//! Kills the service while IBM's classes put and get numbered persistent messages in units of work. No
+//! message may be lost, duplicated or reordered.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -13,10 +13,10 @@ use rand::RngExt;
 
 use crate::GATEWAY;
 
-/// Messages of one unit of work, and bytes of a message.
+/// The number of messages per unit of work, and the size of a message in bytes.
 const UNIT: u64 = 10;
 const SIZE: u64 = 256;
-/// Progress comes within this, after each kill.
+/// The timeout for progress after each kill.
 const PROGRESS: Duration = Duration::from_secs(90);
 
 #[test]
@@ -36,7 +36,8 @@ fn every_message_once_and_in_order_through_kills() {
     let mut ledger = java.start("KillLedger", &args, service.folder());
     let mut got = 0;
     for kill in 0..kills {
-        // Somewhere within this kill's share of the messages, and then at any moment within a few units of work.
+        // Pick a random point within this kill's share of the messages, and then a random delay of up to a
+        // few units of work.
         let share = messages * 9 / 10 / kills;
         let at = kill * share + rng.random_range(0..share);
         while got < at.max(1) {
@@ -54,7 +55,7 @@ fn every_message_once_and_in_order_through_kills() {
     assert_eq!(u64::from(service.starts()), kills + 1);
 }
 
-/// The newest number of messages that were got and committed.
+/// Returns the latest reported number of messages that were retrieved and committed.
 #[track_caller]
 fn progress(ledger: &mut Process, within: Duration) -> u64 {
     let line = ledger.line(within);

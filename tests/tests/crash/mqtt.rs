@@ -1,4 +1,4 @@
-//! The rules of exactly-once.md#mqtt-and-http, each with a kill at the moment that it protects.
+//! Tests the rules of exactly-once.md#mqtt-and-http, each with a kill at the moment that the rule protects.
 
 use integration_tests::expect;
 use integration_tests::linked::{app, texts};
@@ -10,10 +10,11 @@ use crate::GATEWAY;
 const ID: &str = "DEV-0001";
 const OUT: &str = "devices/DEV-0001/out/DEV.QUEUE.1";
 
-/// A kill races with the journal's write, so a packet that leaves too early is caught only in some rounds.
+/// The number of repetitions. A kill races with the journal write, so a packet that is sent too early is
+/// caught only in some rounds.
 const ROUNDS: usize = 10;
 
-/// A service with these messages waiting for the device.
+/// Starts a service with `messages` waiting for the device.
 fn service(messages: &[&'static str]) -> Service {
     let mut service = Service::prepare(GATEWAY).with_protocols();
     service.restart();
@@ -111,7 +112,7 @@ fn a_message_ends_at_pubcomp_so_that_a_clean_start_loses_nothing() {
 fn a_put_and_its_packet_id_are_one_unit() {
     let mut service = service(&[]);
     let mut client = Client::connect(&service, connect(ID, true), false);
-    // The kill comes before, during or after the unit.
+    // The kill may happen before, during or after the store transaction.
     client.send(Packet::Publish(publish(OUT, QoS::ExactlyOnce, 7, "one")));
     for _ in 0..2 {
         client = kill_and_resume(&mut service);
@@ -127,7 +128,7 @@ fn pubrec_waits_for_that_unit_also_for_a_repeat() {
     let mut client = Client::connect(&service, connect(ID, true), false);
     for round in 0..ROUNDS {
         if round % 3 == 0 {
-            // The repeat comes from a connection that takes over while the first put may still be on its way to the disk.
+            // Repeat the PUBLISH on a connection that takes over while the first put may not be durable yet.
             client.send(Packet::Publish(publish(OUT, QoS::ExactlyOnce, 7, "one")));
             client = Client::connect(&service, connect(ID, false), true);
         }
@@ -161,7 +162,7 @@ fn a_will_and_long_correlation_data_survive_a_kill() {
     let properties = PublishProperties { response_topic, correlation_data, ..Default::default() };
     client.put(Publish { properties: Some(properties.clone()), ..publish(OUT, QoS::AtLeastOnce, 1, "ask") });
 
-    // The device returns within the grace period, which cancels the will.
+    // The device reconnects within the grace period, which cancels the will.
     let mut client = kill_and_resume(&mut service);
     client.subscribe(&format!("devices/{ID}/#"), QoS::AtLeastOnce);
     let mut app = app(&service);

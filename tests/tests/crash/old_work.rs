@@ -1,6 +1,9 @@
-//! The gateway has lost its connection, and the queue manager keeps the old unit of work for a while: with its handles, and
-//! then without them. Until it ends nothing is decided; then there is exactly one copy, however it ends (exactly-once.md#device-to-mq). And
-//! a standby, which has a store of its own, takes over when the first gateway's connection is gone.
+//! The gateway loses its connection, and the queue manager keeps the old unit of work open for a while, first
+//! with its handles and then without them.
+//!
+//! The gateway must not resolve the batch until that unit ends. Each message must then arrive exactly once,
+//! whether the unit commits or not (exactly-once.md#device-to-mq). Also checks that a standby with its own
+//! store takes over once the first gateway's connection is closed.
 
 use integration_tests::cuts::Fault;
 use integration_tests::device::Device;
@@ -18,12 +21,12 @@ fn row_an_old_unit_of_work_that_is_not_finished_is_waited_for() {
         world.put(&["one", "two"]);
         let held = world.cuts.held(TIME);
         held.cut_client();
-        // The old connection still has the transmission queue.
+        // The old connection still has the transmission queue open.
         world.gateway.wait_until_source_says("remote", "RETRYING", "2042");
         held.close_queue().unwrap();
-        // By now, not when its time has come.
+        // Retry immediately instead of after the retry delay.
         world.tool(&["sources", "start", "hq"]);
-        // Nobody has it now, and the messages are not on it: that does not say that they were committed.
+        // The queue is free and the messages are not on it, but that does not prove that they were committed.
         world.gateway.wait_until_source_says("remote", "RETRYING", "waiting for an earlier unit of work");
         assert_eq!(world.hq.depth("GATE1"), 0);
         let status = world.gateway.status();
@@ -66,7 +69,8 @@ fn row_an_old_unit_of_work_of_the_outbox_is_waited_for() {
     }
 }
 
-/// Both have a device of that name: what one has delivered the other must never have.
+/// Both gateways have a device with the same name. A message delivered by one must never be delivered by the
+/// other.
 #[test]
 fn row_a_standby_takes_over_when_the_old_unit_of_work_has_ended() {
     for commits in [true, false] {
@@ -79,7 +83,7 @@ fn row_a_standby_takes_over_when_the_old_unit_of_work_has_ended() {
         let held = world.cuts.held(TIME);
         world.gateway.kill();
         held.cut_client();
-        // The first gateway is gone; its connection is not.
+        // The first gateway is down, but its connection is still open.
         tries(&standby);
         standby.wait_until_source_says("remote", "RETRYING", "2042");
         if commits {
@@ -92,7 +96,7 @@ fn row_a_standby_takes_over_when_the_old_unit_of_work_has_ended() {
         let there = Device::new(DEVICE_SIM, standby.devices(), "DEV00001", standby.folder());
         let pulled = there.pull(if commits { 1 } else { 3 });
         assert_eq!(pulled.last().unwrap()["payload"], "three");
-        // The first one comes back, and decides about its batch when it has the queue again.
+        // The first gateway restarts, and resolves its batch once it can open the queue again.
         world.gateway.restart();
         world.gateway.wait_until_source_says("remote", "RETRYING", "2042");
         assert_eq!(world.gateway.status()["area"]["messages"], 0);
@@ -103,7 +107,7 @@ fn row_a_standby_takes_over_when_the_old_unit_of_work_has_ended() {
     }
 }
 
-/// It has tried again since.
+/// Waits until the standby's source has made another attempt.
 #[track_caller]
 fn tries(standby: &Service) {
     let next = || standby.source("remote")["next_try_ms"].as_u64();

@@ -1,5 +1,5 @@
-//! A gateway and the queue manager that it reaches over the client protocol, both killed again and again under a fleet in
-//! both directions: every message once (exactly-once.md#device-to-mq).
+//! Repeatedly kills a gateway and its remote queue manager while a fleet exchanges messages in both
+//! directions. Every message must arrive exactly once (exactly-once.md#device-to-mq).
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use rand::RngExt;
 use crate::fleet::{Fleet, exact};
 use crate::{CONFIG, GATEWAY};
 
-/// A fleet that is not disturbed any more comes to its end.
+/// The timeout for a fleet to finish once the kills have stopped.
 const END: Duration = Duration::from_secs(400);
 
 #[test]
@@ -23,7 +23,7 @@ fn every_message_once_with_pipelined_gets_through_kills() {
     kills(Seed::new("crash_pipelined"), "pipelined_gets = true");
 }
 
-/// `source` holds further keys of the source.
+/// Runs the test. `source` holds extra keys for the `[[source]]` section.
 fn kills(seed: Seed, source: &str) {
     let mut rng = seed.rng();
     let kills: u32 = tools::count(300, 6);

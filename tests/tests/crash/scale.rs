@@ -1,5 +1,5 @@
-//! Many devices at once, and what the simulator can do to them: its patterns, its faults, and kills of itself. The same with
-//! ten thousand devices is in the bench `devices`.
+//! Tests with many devices at once, and of the simulator's traffic patterns, faults and restarts. The
+//! `devices` benchmark runs the same scenarios with ten thousand devices.
 
 use std::process::Command;
 use std::time::Duration;
@@ -44,7 +44,7 @@ fn a_mixed_fleet_is_exact_through_every_fault_and_five_kills_of_the_service() {
     assert!(count(&run.report["hardships"]["mq_connections_lost"]) >= ordeal::KILLS, "{}", run.table);
 }
 
-/// How evenly they are served depends on timing: the bench `devices` prints it.
+/// Fairness depends on timing, so it is not asserted here. The `devices` benchmark prints it.
 #[test]
 fn acceptance_15_a_mass_reconnect_takes_bounded_memory_and_serves_all() {
     const BACKLOG: usize = 2;
@@ -57,7 +57,7 @@ fn acceptance_15_a_mass_reconnect_takes_bounded_memory_and_serves_all() {
         let before = service.resident_kib();
         let _connected = swarm::stay(Lean::many(&service, &numbers, 1), BACKLOG).await;
         assert_eq!(service.status()["device_connections"], numbers.len());
-        // Twice what an idle connection may cost, and the program's own code and buffers.
+        // Allow twice the budget of an idle connection, plus the program's own code and buffers.
         let grown = service.process().peak_kib() - before;
         assert!(grown <= 32 * (numbers.len() as u64 + 1024), "{grown} KiB");
     });
@@ -68,7 +68,7 @@ fn acceptance_15_a_mass_reconnect_takes_bounded_memory_and_serves_all() {
 fn a_simulator_that_is_killed_goes_on_and_each_request_has_one_reply() {
     let service = Service::start(GATEWAY);
     let line = "--devices 40 --queues 2 --unit 7 --online 0.8 --request-reply --state fleet --faults kill=8,crash=0.05";
-    // Too slow to be over before the kill.
+    // The rate is low enough that the run cannot finish before the kill.
     let mut first = start(&service, &format!("{line} --rate 50"));
     wait::until("a delivery", TIME, || {
         service.status()["area"]["ends"]["delivered"].as_u64().filter(|count| *count > 0)
@@ -106,7 +106,7 @@ fn devices_with_a_duty_cycle_come_again_and_again() {
     let line =
         "--devices 10 --direction both --online 1 --unit 2 --connect duty=0.05/0.05 --arrivals steady=60";
     let report = exact(start(&service, line));
-    // Without a cycle each has two: one for its messages, and its last look.
+    // Without a duty cycle each device has two sessions: one for its messages, and one for the final check.
     assert!(count(&report["devices"]["sessions"]) > 20, "{}", report["devices"]);
 }
 
@@ -128,7 +128,7 @@ fn few_descriptors_are_raised_or_shared_and_it_says_so() {
 #[test]
 fn a_message_that_is_stolen_on_its_way_is_named_and_fails_the_run() {
     let service = Service::start(GATEWAY);
-    // The device comes when both are put, and the second is put by the next process only.
+    // The device connects only after both messages are put, and the second is put only by the next process.
     let line = "--devices 1 --messages 2 --unit 1 --mq-connections 1 --online 0 --state fleet";
     let mut first = start(&service, &format!("{line} --rate 0.001"));
     Device::new(DEVICE_SIM, service.devices(), "DEV00001", service.folder()).pull(1);

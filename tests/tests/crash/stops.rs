@@ -1,6 +1,8 @@
-//! The gateway is stopped while a request of a batch, or the answer to it, is under way: at each step of the batch, by a signal, by
-//! two of them, and by an operator who stops the source; and it is killed there. Whatever was begun is committed as a whole or
-//! backed out, and MQDISC, which would commit, never ends an open unit of work (exactly-once.md#sources).
+//! Stops the gateway at each step of a batch, while a request or its reply is in flight. The stop is one
+//! signal, two signals, an operator stopping the source, or a kill.
+//!
+//! The batch must be committed as a whole or backed out. MQDISC commits implicitly, so it must never be sent
+//! in an open unit of work (exactly-once.md#sources).
 
 use integration_tests::cuts::{Fault, Held};
 use integration_tests::mq::persistent;
@@ -8,7 +10,8 @@ use integration_tests::{tools, wait};
 
 use crate::world::{BATCH_REQUESTS, DEAD, TIME, World};
 
-/// Stops with the n-th request of a batch not done, for each n, and with its answer not there; and starts again.
+/// For each request of a batch, holds first the request and then its reply, and calls `stop`, which must stop
+/// and restart the source. Asserts that the batch arrives exactly once.
 fn stopped_at_each_step(stop: fn(&mut World, Held)) {
     let step = tools::count(1, 3) as usize;
     let faults =
@@ -64,8 +67,8 @@ fn row_a_source_that_is_stopped_at_any_step_of_a_batch_leaves_exactly_one_copy()
     });
 }
 
-/// Acceptance check 2, for a queue manager of its own. That of the gateway has no steps between which a kill could fall, but for those
-/// of the journal: kills of it at random are in `devices`.
+/// Covers a remote queue manager. With the embedded one, a kill can only fall between journal writes, and
+/// `devices` covers that with random kills.
 #[test]
 fn acceptance_02_a_kill_at_any_step_of_a_batch_leaves_exactly_one_copy() {
     stopped_at_each_step(|world, held| {

@@ -1,5 +1,5 @@
-//! Standby nodes take over, again and again, from nodes that lose their disks or freeze. Every message arrives once and in
-//! order, and a node that was replaced acknowledges nothing.
+//! Standby nodes repeatedly take over from nodes that lose their disks or freeze. Every message must arrive
+//! once and in order, and a replaced node must acknowledge nothing.
 
 mod channels;
 mod load;
@@ -21,31 +21,32 @@ use crate::folders::assert_clean;
 use load::Load;
 
 const TIME: Duration = Duration::from_secs(180);
-/// The queue for puts that go to a frozen node.
+/// The queue for puts that are sent to a frozen node.
 const FENCED_QUEUE: &str = "DEV.QUEUE.3";
 
-/// The full counts run on an optimised build, which keeps a shorter lease.
+/// Returns the lease duration. Full runs use an optimised build, which is fast enough for a shorter lease.
 fn lease_ms() -> u32 {
     tools::count(1_500, 3_000)
 }
 
-/// What happens to the active node.
+/// A fault to inject into the active node.
 #[derive(Debug, Clone, Copy)]
 enum Fault {
-    /// It is killed, and its disk deleted.
+    /// Kills the node and deletes its data directory.
     Destroy,
-    /// It is frozen, and resumed as soon as another node is active.
+    /// Freezes the node, and resumes it as soon as another node is active.
     FreezeBriefly,
-    /// It stays frozen until all traffic has left it, which takes the timeouts of the clients and the queue manager.
+    /// Freezes the node until all traffic has moved to the other one, which takes the timeouts of the clients
+    /// and the queue manager.
     FreezeLong,
-    /// It is destroyed, and so is its successor while that starts.
+    /// Destroys the node, and then its successor while that is starting.
     DestroyTwice,
-    /// It is destroyed, and its successor is frozen while that starts.
+    /// Destroys the node, and freezes its successor while that is starting.
     DestroyThenFreeze,
 }
 
 impl Fault {
-    /// Short runs take the first four.
+    /// The sequence of faults. Short runs use the first four.
     const ALL: [Self; 8] = [
         Self::Destroy,
         Self::FreezeLong,
@@ -76,7 +77,7 @@ fn a_mixed_fleet_with_a_remote_source_is_exact_through_takeovers() {
     let epoch = nodes[active].metric("mqe_ha_epoch");
     assert!(epoch > rounds as f64, "epoch {epoch}");
     eprintln!("takeovers: {rounds} rounds, epoch {epoch}, {messages} messages in {:.1?}", begun.elapsed());
-    // Each node's directory is checked as it is after a takeover and a clean stop.
+    // Check each node's data directory after a takeover and a clean stop.
     for _ in 0..nodes.0.len() {
         let active = nodes.active();
         nodes[active].stop().succeeded();
@@ -84,7 +85,7 @@ fn a_mixed_fleet_with_a_remote_source_is_exact_through_takeovers() {
     }
 }
 
-/// Returns when another node has taken over, and the victims run again.
+/// Injects `fault`, and returns once another node has taken over and the affected nodes are running again.
 fn strike(nodes: &mut Nodes, fault: Fault, load: &mut Load, rng: &mut StdRng) {
     let victim = nodes.active();
     let other = 1 - victim;
@@ -118,12 +119,12 @@ fn strike(nodes: &mut Nodes, fault: Fault, load: &mut Load, rng: &mut StdRng) {
             } else {
                 nodes[other].destroy();
             }
-            // From an empty directory, with nothing but the database.
+            // The node starts from an empty directory, so it must restore everything from the database.
             nodes[victim].start();
             nodes[victim].wait_until(Role::Active);
             if is_frozen {
                 nodes[other].resume();
-                // It may announce the start that it had nearly finished, before it finds out.
+                // The resumed node may announce its nearly finished start before it notices the takeover.
                 let is_standby =
                     |node: &Node| node.try_get("/ha").is_ok_and(|(_, body)| body.contains("\"standby\""));
                 wait::until("a standby", TIME, || is_standby(&nodes[other]).then_some(()));

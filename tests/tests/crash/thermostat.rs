@@ -1,4 +1,4 @@
-//! The example of the device library as a process: killed, and with its gateway killed under it.
+//! Runs the device library's thermostat example as a process, and kills both it and its gateway.
 
 use std::process::Command;
 use std::time::Duration;
@@ -42,7 +42,7 @@ fn the_thermostat_keeps_its_readings_comes_back_and_answers_once() {
             wait::until("the reply", TIME, || Some(app.drain("DEV.QUEUE.2")).filter(|all| !all.is_empty()));
         assert_eq!((replies.len(), replies[0].md.correl_id), (1, msg_id.into()));
         assert!(replies[0].data.starts_with(answer.as_bytes()), "{replies:?}");
-        // They were in the outbox before the reply.
+        // The readings entered the device's outbox before the reply, so they have arrived too.
         let readings: Vec<_> = app.drain("DEV.QUEUE.1").into_iter().map(|got| got.data).collect();
         assert_eq!(readings, if id == 1 { &["18000", "19000"][..] } else { &[] });
         service.kill();

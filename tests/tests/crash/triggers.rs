@@ -1,5 +1,7 @@
-//! `kill -9` at random moments around the answer to a put on a queue that triggers. Trigger messages do not survive it, messages do:
-//! whoever opens the initiation queue afterwards must hear of them, or they would wait for ever.
+//! Kills the service at random moments around the reply to a put on a triggered queue.
+//!
+//! Messages survive a kill, but trigger messages do not. Opening the initiation queue afterwards must
+//! generate a new trigger message, or the messages would wait forever.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,14 +22,15 @@ DEFINE PROCESS(SERVE) REPLACE
 DEFINE QLOCAL(JOBS) TRIGGER TRIGTYPE(FIRST) INITQ(INIT) PROCESS(SERVE) REPLACE
 ";
 
-/// What was done before the connection broke: numbers whose put was answered, and numbers that were got.
+/// The message numbers whose put was acknowledged, and those that were retrieved, before the connection
+/// broke.
 #[derive(Debug, Default)]
 struct Ledger {
     answered: BTreeSet<u64>,
     got: BTreeSet<u64>,
 }
 
-/// Puts and, when a trigger message says so, serves the queue, until the service is gone.
+/// Puts messages until the service is killed, and drains the queue whenever a trigger message arrives.
 fn work(options: &ConnectOptions, first: u64, in_units: bool) -> Ledger {
     let mut ledger = Ledger::default();
     let mut work = || -> Result<(), ClientError> {
@@ -41,19 +44,19 @@ fn work(options: &ConnectOptions, first: u64, in_units: bool) -> Ledger {
                 mq.commit()?;
             }
             ledger.answered.insert(number);
-            // Some pile up: a server comes when it is called, and not before.
+            // Let some messages accumulate. The queue is drained only in response to a trigger message.
             if number % 3 == 0 && mq.get(init, GetOptions::NO_SYNCPOINT, Duration::ZERO)?.is_some() {
                 serve(&mut mq, &mut ledger.got)?;
             }
         }
         Ok(())
     };
-    // It ends with the kill, whatever it was doing.
+    // The kill makes the current call fail, so the error is expected.
     let _ = work();
     ledger
 }
 
-/// Gets all that there is, as a triggered program does.
+/// Gets all available messages, as a triggered program does.
 fn serve(mq: &mut Mq, got: &mut BTreeSet<u64>) -> Result<(), ClientError> {
     let jobs = mq.open("JOBS", "", OpenOptions::INPUT_SHARED)?;
     while let Some(message) = mq.get(jobs, GetOptions::NO_SYNCPOINT, Duration::ZERO)? {
@@ -84,7 +87,8 @@ fn after_a_kill_no_message_waits_without_a_trigger_message() {
         let trigger = mq.get(init, GetOptions::NO_SYNCPOINT, Duration::ZERO).unwrap();
         assert_eq!(trigger.is_some(), waiting > 0, "kill {kill}: {waiting} messages wait");
         left += u64::from(waiting > 0);
-        // A get whose answer the kill has cut off took its message, so one more than is known may be gone.
+        // A get whose reply was lost in the kill still removed its message, so one message may be unaccounted
+        // for.
         let before = ledger.got.len();
         serve(&mut mq, &mut ledger.got).unwrap();
         assert_eq!((ledger.got.len() - before) as u64, waiting);

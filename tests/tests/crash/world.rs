@@ -1,4 +1,4 @@
-//! A gateway, its queue manager, and a relay between them that does wrong what it is told; and what a test asks of them.
+//! A test fixture with a gateway, its remote queue manager, and a fault-injecting proxy between them.
 
 use std::process::Command;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use serde_json::Value;
 use crate::{DEVICE_SIM, GATEWAY};
 
 pub(crate) const TIME: Duration = Duration::from_secs(60);
-/// A batch of two messages and a dead letter needs so many requests.
+/// The number of requests in a batch of two messages and a dead letter.
 pub(crate) const BATCH_REQUESTS: u32 = 7;
 pub(crate) const DEAD: &str = "DEV.DEAD.LETTER.QUEUE";
 
@@ -26,7 +26,7 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// Both are at work.
+    /// Starts the queue manager and the gateway, and waits until the source and the outbox are running.
     pub(crate) fn new(source: &str) -> Self {
         let mut hq = remote::queue_manager(GATEWAY);
         hq.restart();
@@ -53,7 +53,7 @@ impl World {
         self.put_to(md, &addressed);
     }
 
-    /// Queues at the gateway, and messages for them.
+    /// Puts each pair of queue name and text through the gateway, in one unit of work.
     pub(crate) fn put_to(&mut self, md: &Mqmd, messages: &[(&str, &str)]) {
         for (queue, text) in messages {
             let handle = self.app.open(queue, "GATE1", OpenOptions::OUTPUT).unwrap();
@@ -63,7 +63,8 @@ impl World {
         self.app.commit().unwrap();
     }
 
-    /// The device gets just these, and neither queue manager nor gateway has more.
+    /// Asserts that the device receives exactly `expected`, and that no messages remain on the queue manager
+    /// or the gateway.
     #[track_caller]
     pub(crate) fn delivers(&self, expected: &[&str], what: &str) {
         let texts = |messages: Vec<Value>| -> Vec<String> {
@@ -86,7 +87,8 @@ impl World {
         }
     }
 
-    /// The gateway is killed. What is held is its last word, and is done all the same; or what it had begun is backed out.
+    /// Kills the gateway, and waits until its old connection is closed. If `finish` is set, the held request
+    /// is still processed. Otherwise the unit of work is backed out.
     #[track_caller]
     pub(crate) fn kill(&mut self, held: Held, finish: bool) {
         self.gateway.kill();
@@ -101,7 +103,7 @@ impl World {
         self.app.close(queue).unwrap();
     }
 
-    /// An operator's command; its output.
+    /// Runs an operator command against the gateway, and returns its output.
     #[track_caller]
     pub(crate) fn tool(&self, args: &[&str]) -> String {
         let mut command = Command::new(GATEWAY);

@@ -1,5 +1,6 @@
-//! A backup of the service while it works, checked, restored and started: what was acknowledged before the backup and
-//! taken by nobody is there once, and devices see that it is another store.
+//! Backs up a busy service, and then checks, restores and starts the backup. Every message that was
+//! acknowledged before the backup and not yet consumed must be present once, and devices must see a new store
+//! identity.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,13 +19,14 @@ use crate::work::Work;
 use crate::{DEVICE_SIM, GATEWAY};
 
 const CONFIG: &str = "[store]\nsegment_bytes = 1048576\n";
-/// Nobody gets from it meanwhile.
+/// A queue that has no getter during the backups.
 const LEFT: &str = "DEV.QUEUE.2";
-/// A device that is not there meanwhile, and one that is asked for what its messages are called.
+/// `AWAY` is a device that stays offline during the backups. `NAMED` is a device whose message uids the test
+/// compares.
 const AWAY: &str = "DEV00077";
 const NAMED: &str = "DEV00099";
 
-/// A backup, and what of the ledger must be in it.
+/// Makes a backup. Returns its report, and the names of the messages that it must contain.
 #[track_caller]
 fn back_up(service: &Service, to: &str, incremental: bool, ledger: &Ledger) -> (Value, Vec<String>) {
     let before = ledger.awaited();
@@ -40,7 +42,8 @@ fn back_up(service: &Service, to: &str, incremental: bool, ledger: &Ledger) -> (
     )
 }
 
-/// Restores into a directory beside the backup, starts it, and takes everything out of it.
+/// Restores a backup into a temporary directory, starts it, and drains it. Returns the uid of the message put
+/// for `NAMED` before the backup.
 #[track_caller]
 fn assert_restores(backup: &Path, must: &[String], others: &Ledger) -> String {
     let folder = tempfile::tempdir().unwrap();
@@ -77,7 +80,7 @@ fn assert_restores(backup: &Path, must: &[String], others: &Ledger) -> String {
     uids[0].to_owned()
 }
 
-/// The store's part of a name.
+/// Returns the store identity part of a uid.
 fn store_of(uid: &str) -> &str {
     uid.rsplit_once(|letter: char| !letter.is_ascii_alphanumeric()).expect("two parts").0
 }
@@ -107,7 +110,7 @@ fn a_backup_of_a_service_at_work_holds_what_was_acknowledged_before() {
     end.store(true, Ordering::Relaxed);
     left.join().unwrap();
     away.join().unwrap();
-    // The first store has gone on all the time, and has kept its names.
+    // The original store has kept running, and its uids are unchanged.
     let pulled = Device::new(DEVICE_SIM, service.devices(), NAMED, service.folder()).pull(1);
     uids.push(pulled[0]["uid"].as_str().unwrap().to_owned());
     assert!(uids.iter().all(|uid| uid == &uids[0]), "a message of before has another name: {uids:?}");

@@ -1,5 +1,5 @@
-//! A message whose body has a file of its own, from an MQ client to a device through SIGKILLs: the file is there as
-//! long as the message, and goes some time later.
+//! Sends messages whose bodies are stored in separate files from an MQ client to a device, across kills. A
+//! body file must exist as long as its message does, and must be deleted eventually.
 
 use std::fs;
 use std::sync::Arc;
@@ -19,10 +19,10 @@ use crate::looks::{TIME, assert_clean, command, is_drained};
 
 const LONG: usize = 3 << 20;
 const QUEUE: &str = "DEV.QUEUE.1";
-/// A checkpoint comes within a minute (store.md#checkpoints-and-compaction).
+/// The timeout for a checkpoint, which is written within a minute (store.md#checkpoints-and-compaction).
 const CHECKPOINT: Duration = Duration::from_secs(120);
 
-/// Files below `bodies/`.
+/// Returns the number of files in `bodies/`.
 #[track_caller]
 fn files(service: &Service) -> usize {
     fs::read_dir(service.data().join("bodies")).unwrap().count()
@@ -45,7 +45,7 @@ fn the_file_of_a_long_body_lives_as_long_as_the_message() {
         service.restart();
         assert!(files(&service) > 0, "the message lives and its file is gone");
         assert_eq!(putter.put(&[500]), Outcome::Broken, "the connection was killed");
-        // Pulled, and a long one put the other way; killed in between.
+        // The device pulls the message and puts a large one of its own. Kill the service meanwhile.
         devices.start(QUEUE, 1, LONG);
         wait::pause(Duration::from_micros(rng.random_range(0..300_000)));
         service.kill();
@@ -56,13 +56,14 @@ fn the_file_of_a_long_body_lives_as_long_as_the_message() {
             (ledger.missing() == 0 && is_drained(&service)).then_some(())
         });
         devices.stop();
-        // What is wrong today: as long as the put is among the newest 8 MiB in memory its file stays, and that is only
-        // looked at by a checkpoint, of which there is none where nothing is written. So that much goes through here.
+        // Known limitation: a body file is kept while its put is among the newest 8 MiB cached in memory.
+        // Only a checkpoint rechecks this, and an idle store writes none. So send enough data to evict the
+        // put from the cache.
         for _ in 0..10 {
             assert_eq!(through.put(&[1_000_000]), Outcome::Done);
             assert_eq!(getter.get(1, Duration::ZERO), Some(1));
         }
-        // A backup begins with a checkpoint: else that can take a minute.
+        // A backup forces a checkpoint, which could otherwise take a minute.
         let (to, data) = (format!("backup-{round}"), service.data().display().to_string());
         command(&["store", "backup", &to, "--data", &data], service.folder()).succeeded();
         fs::remove_dir_all(service.folder().join(&to)).unwrap();
@@ -75,8 +76,8 @@ fn the_file_of_a_long_body_lives_as_long_as_the_message() {
     assert_clean(&service.data(), service.folder());
 }
 
-/// A get outside of a unit of work kills the message in the turn that reads it; the file with its body is read all the
-/// same, also when the message is not among the newest in memory.
+/// A get outside of a unit of work deletes the message in the same turn that reads it. The body file must
+/// still be read, even if the message is not cached in memory.
 #[test]
 fn a_long_message_of_an_earlier_start_is_got_outside_of_a_unit_of_work() {
     let mut service = Service::start(GATEWAY);

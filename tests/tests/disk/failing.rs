@@ -1,5 +1,6 @@
-//! A disk that really fails: its device lies on a tmpfs without room for some of its blocks, so a write that the file
-//! system had room for never reaches it, and the sync says so (store.md#start-and-recovery).
+//! Tests with a disk that returns I/O errors. Its image is on a tmpfs that has no space for some of its
+//! blocks, so the file system accepts a write that never reaches the device, and the sync fails
+//! (store.md#start-and-recovery).
 
 use std::fs;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use crate::work::Work;
 const CONFIG: &str = "[store]\nsegment_bytes = 8388608\n";
 const LOCAL: &str = "DEV.QUEUE.1";
 
-/// Breaks what has space in the newest segment and is not written yet; false if there is nothing.
+/// Makes the allocated but unwritten blocks of the newest segment fail. Returns `false` if there are none.
 fn break_newest(service: &mut Service, disk: &Disk) -> bool {
     let journal = service.data().join("journal");
     service.process().held(|| {
@@ -51,7 +52,7 @@ fn a_sync_that_fails_is_recovered_in_the_process() {
             let written = |service: &Service| service.status()["store"]["written_bytes"].as_u64().unwrap();
             let broken_at = written(&service);
             let is_broken = break_newest(&mut service, &disk);
-            // At most so much has space ahead.
+            // At most 8 MiB are allocated ahead, so writing more than that passes all broken blocks.
             wait::until("a recovery, or another segment", TIME, || {
                 let is_over = !is_broken || written(&service) > broken_at + (8 << 20);
                 (is_over || recoveries(&service) >= round).then_some(())
@@ -83,7 +84,8 @@ fn a_disk_with_less_than_it_says_ends_the_service_or_is_recovered() {
     let mut getter = Getter::new(&options, LOCAL, &ledger);
     wait::until("a write that fails", TIME, || (putter.put(&[200_000; 5]) == Outcome::Broken).then_some(()));
     assert!(!disk.is_read_only(), "ext4 found it first");
-    // A recovery writes too: it may find blocks that were used before, or none.
+    // Recovery also writes. It succeeds only if it is given blocks that were in use before, so either outcome
+    // is valid.
     let recovered = wait::until("a recovery or the end", TIME, || {
         if !service.process().is_running() {
             return Some(false);

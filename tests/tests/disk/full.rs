@@ -1,5 +1,5 @@
-//! A full disk: intake pauses and says so, everything that drains the store goes on, also over a SIGKILL, and intake
-//! resumes by itself (store.md#a-full-or-failing-disk).
+//! Tests with a full disk. Intake pauses and the status reports it. Everything that drains the store
+//! continues, even across a SIGKILL, and intake resumes automatically (store.md#a-full-or-failing-disk).
 
 use std::fs;
 use std::sync::Arc;
@@ -18,12 +18,13 @@ use serde_json::Value;
 use crate::GATEWAY;
 use crate::looks::{TIME, assert_clean, is_drained, is_short};
 
-/// Small, so that reserve and journal fit.
+/// Small segments, so that the reserve and the journal fit on the disk.
 const CONFIG: &str = "[store]\nsegment_bytes = 2097152\n";
 const DISK_MIB: u64 = 96;
 const LOCAL: &str = "DEV.QUEUE.1";
 const FROM_DEVICES: &str = "DEV.QUEUE.3";
-/// A unit of work that fills a disk, and one of long bodies.
+/// The segment size set in `CONFIG`. The arrays below are the message sizes of the units of work that fill
+/// the disk.
 const SEGMENT_BYTES: u64 = 2 << 20;
 const UNIT: [usize; 8] = [100_000; 8];
 const LONG: [usize; 1] = [1_500_000];
@@ -33,7 +34,7 @@ fn names(count: u32) -> Vec<String> {
     (1..=count).map(|number| format!("DEV{number:05}")).collect()
 }
 
-/// An application for each device, and one for the local queue.
+/// Returns one putter for each device, and one for the local queue.
 fn putters(service: &Service, names: &[String], ledger: &Arc<Ledger>) -> Vec<Putter> {
     let options = service.connect_options("DEV.APP.SVRCONN");
     let to_devices = names.iter().map(|name| {
@@ -42,8 +43,8 @@ fn putters(service: &Service, names: &[String], ledger: &Arc<Ledger>) -> Vec<Put
     to_devices.chain([Putter::new(&options, (LOCAL, ""), "local", ledger)]).collect()
 }
 
-/// Whether nothing more is given back by compaction: what is dead is less than it looks at, and no segment only waits
-/// for a checkpoint.
+/// Returns `true` if compaction will free no more space: the deleted data is below its threshold, and no
+/// empty segment is waiting for a checkpoint.
 #[track_caller]
 fn is_settled(service: &Service) -> bool {
     let store = &service.status()["store"];
@@ -55,7 +56,7 @@ fn is_settled(service: &Service) -> bool {
         && bytes < number(&store["live_bytes"]) * 110 / 100 + 2 * SEGMENT_BYTES
 }
 
-/// Puts until nothing is taken any more.
+/// Puts until every putter is refused for every message size.
 fn fill(putters: &mut [Putter]) {
     let begun = Instant::now();
     let mut full = 0;
@@ -103,7 +104,7 @@ fn draining_goes_on_where_intake_pauses() {
         fill(last);
         (is_short(&service) && is_settled(&service)).then_some(())
     });
-    // A device that puts is told to wait, and keeps what it has.
+    // A device's puts are deferred, and the device keeps the messages.
     busy.start(FROM_DEVICES, 3, 500);
     wait::until("a session of the device", TIME, || {
         service.device("DEV00009").filter(|device| device["connected"] == true)
@@ -112,7 +113,7 @@ fn draining_goes_on_where_intake_pauses() {
     assert_eq!(local.get(2, Duration::ZERO), Some(2), "a get without room");
     assert_eq!(putters[0].put(&SMALL), Outcome::Full);
 
-    // Killed while it is full, and what was still free is gone when it comes back.
+    // Kill the service while the disk is full, and use up the remaining space before the restart.
     service.kill();
     disk.fill(0);
     service.restart();
@@ -127,7 +128,7 @@ fn draining_goes_on_where_intake_pauses() {
         (ledger.arrived() >= arrived + 20).then_some(())
     });
 
-    // All is drained; what then is free is enough, although the other file is still there.
+    // Drain everything. That frees enough space, although the filler file is still there.
     wait::until("all messages", TIME, || {
         while local.get(20, Duration::ZERO)? > 0 {}
         from_devices.get(20, Duration::ZERO)?;
@@ -159,7 +160,7 @@ fn room_that_others_take_and_give_back() {
     for putter in &mut putters {
         assert_eq!(putter.put(&SMALL), Outcome::Done);
     }
-    // First a long body has no room, then nothing has.
+    // First leave too little space for a large body, and then none at all.
     wait::until("a long body without room", TIME, || {
         disk.fill(1 << 20);
         (putters[0].put(&LONG) == Outcome::Full).then_some(())
@@ -168,7 +169,7 @@ fn room_that_others_take_and_give_back() {
     fill(&mut putters);
     assert!(is_short(&service));
     assert_eq!(local.get(1, Duration::ZERO), Some(1), "a get without room");
-    // A stop and a start need none.
+    // Stopping and starting need no free space.
     let stopped = service.stop();
     assert_eq!(stopped.status.code(), Some(0), "{}", stopped.stderr);
     assert_clean(&service.data(), service.folder());
@@ -211,7 +212,7 @@ fn kills_on_a_disk_that_is_full_again_and_again() {
         .collect();
     let rounds = tools::count(20, 1);
     for round in 0..rounds {
-        // Nobody drains, until it is full.
+        // Nothing drains the store until the disk is full.
         wait::until("a full disk", TIME, || is_short(&service).then_some(()));
         for _ in 0..rng.random_range(1..4) {
             wait::pause(Duration::from_micros(rng.random_range(0..200_000)));
@@ -222,7 +223,7 @@ fn kills_on_a_disk_that_is_full_again_and_again() {
         let getters =
             [LOCAL, FROM_DEVICES].map(|queue| Getter::new(&options, queue, &ledger).run(&drained, 20));
         devices.start(FROM_DEVICES, 5, 20_000);
-        // Intake comes back and pauses again while all that goes on.
+        // Intake resumes and pauses again while the store drains.
         let arrived = ledger.arrived();
         wait::until("messages", TIME, || (ledger.arrived() > arrived + 300).then_some(()));
         service.kill();

@@ -1,4 +1,4 @@
-//! What the tests of disks look at again and again.
+//! Checks that the disk tests share.
 
 use std::path::Path;
 use std::process::Command;
@@ -10,10 +10,10 @@ use serde_json::Value;
 
 use crate::GATEWAY;
 
-/// The service does within this what it should do soon.
+/// The timeout for anything that the service should do promptly.
 pub(crate) const TIME: Duration = Duration::from_secs(60);
 
-/// Whether status says that there is no room, in its figures and to people.
+/// Returns `true` if the status reports a full disk. Asserts that its flag and its list of problems agree.
 #[track_caller]
 pub(crate) fn is_short(service: &Service) -> bool {
     let status = service.status();
@@ -22,13 +22,13 @@ pub(crate) fn is_short(service: &Service) -> bool {
     short
 }
 
-/// Whether status names a problem with these words.
+/// Returns `true` if the status lists a problem that contains `words`.
 pub(crate) fn has_problem(status: &Value, words: &str) -> bool {
     let problems = status["problems"].as_array().unwrap();
     problems.iter().any(|problem| problem.as_str().unwrap().contains(words))
 }
 
-/// Whether no message is left anywhere, but for events such as the one of the start.
+/// Returns `true` if no messages remain, apart from event messages such as the start event.
 #[track_caller]
 pub(crate) fn is_drained(service: &Service) -> bool {
     let status = service.status();
@@ -38,7 +38,7 @@ pub(crate) fn is_drained(service: &Service) -> bool {
     status["area"]["messages"] == 0 && depths.sum::<u64>() == 0
 }
 
-/// A command of the gateway, run to its end.
+/// Runs a gateway command to completion.
 #[track_caller]
 pub(crate) fn command(args: &[&str], folder: &Path) -> Finished {
     let mut command = Command::new(GATEWAY);
@@ -46,7 +46,7 @@ pub(crate) fn command(args: &[&str], folder: &Path) -> Finished {
     Process::run("command", command, folder, TIME)
 }
 
-/// `store check` of a stopped directory or a backup finds nothing.
+/// Asserts that `store check` finds no damage in a backup or in a stopped gateway's data directory.
 #[track_caller]
 pub(crate) fn assert_clean(directory: &Path, folder: &Path) {
     let checked = command(&["store", "check", "--json", "--data", &directory.display().to_string()], folder);

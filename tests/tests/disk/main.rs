@@ -1,7 +1,7 @@
-//! Disks that are full or fail, backups of a running service, and long bodies: the real service on real file systems.
-//! Short by default; the numbers of a release with `MQE_TESTS=full`.
+//! Tests of full and failing disks, online backups and large bodies, using the gateway binary on mounted file
+//! systems. They are short by default, and run the full counts with `MQE_TESTS=full`.
 
-// Helpers of tests fail as loudly as the tests.
+// Test helpers panic on failure, as the tests do.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails loudly")]
 
 mod backup;

@@ -1,4 +1,5 @@
-//! Applications and devices that go on through whatever a test does, and their account in the end.
+//! A background workload of applications and devices that runs throughout a test, with a ledger that is
+//! checked at the end.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,7 +15,7 @@ use crate::looks::{TIME, is_drained};
 const LOCAL: &str = "DEV.QUEUE.1";
 const FROM_DEVICES: &str = "DEV.QUEUE.3";
 
-/// Applications and devices at work, until they are told to end.
+/// Applications and devices that run until `end` is called.
 pub(crate) struct Work {
     pub(crate) ledger: Arc<Ledger>,
     devices: Devices,
@@ -46,14 +47,14 @@ impl Work {
         Self { ledger, devices, putters_end, getters_end, putters, getters }
     }
 
-    /// Something more arrives.
+    /// Waits until `messages` more messages have arrived.
     #[track_caller]
     pub(crate) fn goes_on(&self, messages: usize) {
         let arrived = self.ledger.arrived();
         wait::until("messages", TIME, || (self.ledger.arrived() >= arrived + messages).then_some(()));
     }
 
-    /// No more is put, all arrives, and the account is exact.
+    /// Stops the putters, waits until all messages have arrived, and asserts that the ledger is exact.
     #[track_caller]
     pub(crate) fn end(mut self, name: &str, service: &Service) {
         self.putters_end.store(true, Ordering::Relaxed);

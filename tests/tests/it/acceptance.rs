@@ -1,4 +1,5 @@
-//! Acceptance checks that are nobody else's. Each has its number in its name, here and elsewhere: `cargo test acceptance_NN`.
+//! End-to-end checks of basic guarantees: expiry, deduplication of repeated puts, and unchanged headers and
+//! bodies.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -28,7 +29,7 @@ fn app(service: &Service) -> Mq {
     Mq::connect(&service.connect_options("DEV.ADMIN.SVRCONN")).unwrap()
 }
 
-/// The device gets so many messages, and puts each back as it is.
+/// Receives `count` messages as the device, and puts each back unchanged.
 fn echo(service: &Service, count: usize) -> Vec<Received> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let options = DeviceOptions::new(service.devices().to_string(), DEVICE.parse().unwrap());
@@ -49,7 +50,7 @@ fn echo(service: &Service, count: usize) -> Vec<Received> {
     })
 }
 
-/// What came back.
+/// Waits for `count` messages from the device, and returns them.
 fn came(app: &mut Mq, count: usize) -> Vec<Got> {
     let mut all = Vec::new();
     wait::until("what comes back", TIME, || {
@@ -72,7 +73,8 @@ fn acceptance_06_expiry_counts_down_everywhere_in_the_unit_of_each() {
     let put = |app: &mut Mq, expiry: i32, text: &str| {
         app.put_md(ADDRESS, "GATE1", Mqmd { expiry, ..persistent() }, text.to_owned()).unwrap();
     };
-    // On the transmission queue: what is left counts down there, and what is over is not handed over.
+    // On the transmission queue, the remaining lifetime counts down, and expired messages are not
+    // transferred.
     tool(&["sources", "pause", "local"]);
     wait::until("a pause", TIME, || (service.status()["sources"][0]["state"] == "PAUSED").then_some(()));
     let begun = wall_ms();
@@ -88,19 +90,20 @@ fn acceptance_06_expiry_counts_down_everywhere_in_the_unit_of_each() {
     let received = echo(&service, 3);
     let texts: Vec<&[u8]> = received.iter().map(|received| &received.message.payload[..]).collect();
     assert_eq!(texts, [&b"a minute"[..], b"thirty days", b"for ever"]);
-    // For the device: a point in time, also beyond what a number of milliseconds with 32 bits can say (24.8 days).
+    // The device sees an absolute time, even beyond the range of a signed 32-bit millisecond count (24.8
+    // days).
     let at: Vec<Option<u64>> = received.iter().map(|received| received.message.expiry_ms).collect();
     let expected = |tenths: i32| begun + 100 * u64::try_from(tenths).unwrap();
     let is_about = |at: Option<u64>, tenths| {
         at.is_some_and(|at| (expected(tenths)..expected(tenths) + 30_000).contains(&at))
     };
     assert!(is_about(at[0], 600) && is_about(at[1], 30 * DAY) && at[2].is_none(), "{begun} {at:?}");
-    // And back in MQ: tenths of a second again, fewer than there were.
+    // Back in MQ, the expiry is in tenths of a second again, and has decreased.
     let back: Vec<i32> = came(&mut app, 3).iter().map(|got| got.md.expiry).collect();
     assert!((1..=left).contains(&back[0]), "{left} {back:?}");
     assert!((30 * DAY - 300..30 * DAY).contains(&back[1]) && back[2] == -1, "{back:?}");
-    // In the store-and-forward area: what is over is not given. And a device with another clock goes by what is left, which is
-    // said beside the point in time.
+    // The device message store does not deliver expired messages. It sends the remaining lifetime along with
+    // the absolute time, for devices whose clock differs.
     put(&mut app, 2, "over while it waits");
     put(&mut app, 600, "a minute again");
     service.wait_until_handed_over();
@@ -129,14 +132,15 @@ fn acceptance_07_a_put_that_is_repeated_makes_one_copy_however_late() {
     assert_eq!(device.put(1, &message("one")), PutOutcome::Taken);
     let refused = device.put(2, &nowhere);
     assert!(matches!(refused, PutOutcome::Refused(_)), "{refused:?}");
-    // At once, and after as many others as may be under way. Nothing of what is said again counts but its number.
+    // Repeat the put immediately, and again after a full credit window. Only the sequence number of a repeat
+    // matters, not its content.
     assert_eq!(device.put(1, &message("one, again")), PutOutcome::Taken);
     let last = u64::from(Limits::default().put_credit);
     for sequence in 3..=last {
         assert_eq!(device.put(sequence, &message("another")), PutOutcome::Taken);
     }
     assert_eq!(device.put(1, &message("one, again")), PutOutcome::Taken);
-    // By another connection, and after a crash.
+    // Repeat the put on another connection, and after a crash.
     let mut device = device.again(service.devices(), DEVICE);
     assert_eq!(device.put(1, &message("one, again")), PutOutcome::Taken);
     service.kill();
@@ -146,7 +150,8 @@ fn acceptance_07_a_put_that_is_repeated_makes_one_copy_however_late() {
         assert_eq!(device.put(sequence, &message("again")), PutOutcome::Taken);
     }
     assert_eq!(device.put(2, &message("two, to where it can go")), refused);
-    // So late that a device which keeps to its credit knows the answer: it is told that something is wrong with it.
+    // A repeat this late gets a sequence error, because a device that respects its credit must have seen the
+    // response.
     let far = 8 * last;
     for sequence in last + 1..=far {
         assert_eq!(device.put(sequence, &message("another")), PutOutcome::Taken);
@@ -184,7 +189,7 @@ fn acceptance_08_headers_and_bodies_go_to_a_device_and_back_unchanged() {
         appl_origin_data: Chars::cut("orig"),
         ..persistent()
     };
-    // All that a byte can be, under each character set.
+    // Every byte value, in each character set.
     let body: Vec<u8> = (0..=u8::MAX).cycle().take(1_000).collect();
     let ccsids = [1208, 819, 500, 1200, 37, 1381].map(Ccsid);
     let options = OpenOptions::OUTPUT | OpenOptions::SET_ALL_CONTEXT;
@@ -200,7 +205,7 @@ fn acceptance_08_headers_and_bodies_go_to_a_device_and_back_unchanged() {
         let at_device = &at_device.message;
         assert_eq!(at_device.descriptor, Mqmd { version: 2, ..sent.clone() });
         assert_eq!((&at_device.payload[..], &back.data[..]), (&body[..], &body[..]), "{:?}", sent.ccsid);
-        // Who has put it, and when, is the gateway's word: a device cannot say that it is somebody else.
+        // The gateway sets the identity and origin context, so a device cannot impersonate another user.
         let now = back.md.clone();
         let name = Chars::cut(DEVICE);
         assert_eq!((now.user_identifier, now.put_appl_name), (name, Chars::cut(DEVICE)));
@@ -220,7 +225,7 @@ fn acceptance_08_headers_and_bodies_go_to_a_device_and_back_unchanged() {
     }
 }
 
-/// A transmission queue header in the words of a queue manager on z/OS.
+/// The transmission queue header is encoded as a queue manager on z/OS would encode it.
 #[test]
 fn acceptance_08_a_header_in_ebcdic_is_read() {
     let service = Service::start(GATEWAY);

@@ -1,4 +1,4 @@
-//! Every caller with a list of addresses moves on after any failure before the handshake completes.
+//! Every client with a list of addresses tries the next one after any failure before the handshake completes.
 
 use std::io::Write;
 use std::net::TcpListener;
@@ -8,7 +8,8 @@ use integration_tests::{linked, remote};
 
 use crate::GATEWAY;
 
-/// Returns the ports of servers that refuse the connection, close it, and answer with garbage.
+/// Returns the ports of three servers: one refuses the connection, one closes it, and one responds with
+/// garbage.
 fn broken_ports() -> Vec<u16> {
     let serve = |answer: &'static [u8]| {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -33,7 +34,7 @@ fn sender_and_requester_channels_try_every_address_of_conname() {
     one.restart();
     two.restart();
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    // ONE itself refuses: it has these channels with the wrong type.
+    // ONE's own listener also refuses, because it has these channels with the wrong type.
     let ports = [broken_ports(), vec![silent.local_addr().unwrap().port(), one.mq().port(), two.mq().port()]]
         .concat();
     let conname = ports.iter().map(|port| format!("127.0.0.1({port})")).collect::<Vec<_>>().join(",");

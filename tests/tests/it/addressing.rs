@@ -1,5 +1,5 @@
-//! How MQ applications address devices: each way with its definitions for a whole fleet with two queues each,
-//! generated, loaded and used. What they count is what the article counts.
+//! Tests each scheme by which MQ applications can address devices. For each scheme, the definitions for a
+//! fleet with two queues per device are generated, counted, loaded and used.
 
 use std::fmt::Write;
 use std::time::Instant;
@@ -14,19 +14,20 @@ use crate::GATEWAY;
 
 const TIME: std::time::Duration = std::time::Duration::from_secs(300);
 
-/// One transmission queue for all.
+/// The configuration for one transmission queue shared by all devices.
 const FLEET: &str = "transmission_queue = \"FLEET\"\n";
 
-/// A way: its definitions for a device, those for all, and how a queue of a device is addressed.
+/// An addressing scheme: its definitions per device, its shared definitions, and how it addresses a device's
+/// queue.
 struct Way {
     name: &'static str,
     of_device: fn(usize, &mut String),
     of_all: &'static str,
-    /// Queue and queue manager that an application names.
+    /// Returns the queue and queue manager names that an application uses.
     address: fn(usize, &str) -> (String, String),
-    /// Definitions for 10,000 devices; what the product defines by itself is not among them.
+    /// The number of definitions for 10,000 devices, excluding the gateway's default objects.
     count: usize,
-    /// What the gateway has to know of it.
+    /// The gateway configuration that the scheme needs.
     config: &'static str,
 }
 
@@ -84,7 +85,8 @@ const WAYS: [Way; 5] = [
     },
 ];
 
-/// The definitions of a way that are its own: the transmission queue that all need counts where the article counts it.
+/// Returns a scheme's MQSC script and its number of definitions. A scheme without definitions per device
+/// counts as one.
 fn definitions(way: &Way, devices: usize) -> (String, usize) {
     let mut script = String::from(way.of_all);
     (0..devices).for_each(|device| (way.of_device)(device, &mut script));
@@ -145,7 +147,8 @@ fn each_way_of_addressing_reaches_every_queue_of_every_device() {
     }
 }
 
-/// With one definition each device gets just what is for it, by priority and then as it was put.
+/// With a single definition, each device receives exactly its own messages, ordered by priority and then by
+/// put order.
 #[test]
 fn acceptance_01_each_device_gets_its_messages_by_priority_then_arrival_with_one_definition() {
     let devices = tools::count(10_000, 100) as usize;
@@ -158,7 +161,7 @@ fn acceptance_01_each_device_gets_its_messages_by_priority_then_arrival_with_one
     let mut service = service.with(&["--mqsc", &file.display().to_string()]);
     service.restart();
     let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
-    // The numbers say in which order the messages of a device must come: both queues' together.
+    // The last number is the expected delivery position, across both of a device's queues.
     let put = [
         ("ORDERS", 4, 3),
         ("PRICES", 9, 1),

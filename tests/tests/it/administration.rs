@@ -1,4 +1,5 @@
-//! Common administration mistakes, tried against the real program. The scripts in `tests/cases/mqsc` cover more.
+//! Tests common administration errors against the gateway binary. The scripts in `tests/cases/mqsc` cover
+//! more.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -12,7 +13,7 @@ use mq_wire::{GetOptions, OpenOptions, PutOptions, Reason};
 
 use crate::GATEWAY;
 
-/// A script through runmqsc; what it prints and its exit status.
+/// Runs a script through runmqsc, and returns its output and exit status.
 fn runmqsc(service: &Service, script: impl AsRef<[u8]>) -> (String, i32) {
     let file = service.folder().join("case.mqsc");
     fs::write(&file, script).unwrap();
@@ -27,7 +28,7 @@ fn runmqsc(service: &Service, script: impl AsRef<[u8]>) -> (String, i32) {
     (String::from_utf8([stdout, stderr].concat()).unwrap(), status.code().unwrap())
 }
 
-/// Twenty queues, and in line 7 what is put there.
+/// Returns a script that defines twenty queues, with `line` inserted as line 7.
 fn with_line_7(line: &str) -> String {
     let mut script = String::new();
     for number in 1..=21 {
@@ -112,7 +113,7 @@ fn p81_twenty_thousand_queues_are_shown_and_searched() {
     let (some, _) = runmqsc(&service, "DISPLAY QUEUE(ABC*) CURDEPTH\n");
     assert_eq!((some.matches("AMQ8409I").count(), some.matches("CURDEPTH(1)").count()), (10_000, 1));
     let (filled, _) = runmqsc(&service, "DISPLAY QL(*) WHERE(CURDEPTH GT 0)\n");
-    // And the event that the queue manager was started.
+    // The third queue holds the queue manager's start event.
     assert_eq!(filled.matches("AMQ8409I").count(), 3, "{filled}");
 }
 

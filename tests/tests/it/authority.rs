@@ -1,5 +1,6 @@
-//! Who gets in and what they may do, as people set it up: users with passwords, IBM's own classes with them, our tools, and listeners that
-//! others can reach. The decisions themselves are `tests/cases/authority`.
+//! Tests authentication and authorisation as they are set up in practice: users with passwords, IBM's
+//! classes, the gateway's tools, and listeners that other hosts can reach. The authorisation decisions are
+//! tested in `tests/cases/authority`.
 
 use std::io::Write;
 use std::path::Path;
@@ -17,10 +18,10 @@ use crate::interop::java;
 use crate::{GATEWAY, tool};
 
 const TIME: Duration = Duration::from_secs(60);
-/// What must be nowhere but in requests.
+/// A password that must appear only in requests, and never in files or logs.
 const SECRET: &str = "correct-horse-battery";
 
-/// A command of `users`, with the password in the environment.
+/// Runs a `users` subcommand, with the password in the environment.
 fn users(data: &Path, args: &[&str]) -> Output {
     let mut command = Command::new(GATEWAY);
     command.arg("users").args(args).arg("--data").arg(data).env("MQ_PASSWORD", SECRET);
@@ -33,7 +34,8 @@ fn add(data: &Path, user: &str, more: &[&str]) {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// Ann may use the queue WHO, and so may bob; adam is an administrator. Nobody waits for a refusal.
+/// Lets ann and bob use the queue WHO, and removes the delay after a failed login. The user adam is an
+/// administrator.
 const RULES: &str = "DEFINE QLOCAL(WHO)\n\
     DEFINE CHANNEL(PEOPLE) CHLTYPE(SVRCONN)\n\
     ALTER AUTHINFO(DEV.AUTHINFO) AUTHTYPE(IDPWOS) FAILDLAY(0)\n\
@@ -59,7 +61,7 @@ fn options(address: &str, channel: &str, user: &str, password: &str) -> ConnectO
     options
 }
 
-/// No file of the service's has the password in it, nor has its log.
+/// Asserts that none of the service's files, including its log, contains the password.
 #[track_caller]
 fn assert_no_secret(service: &Service) {
     let mut folders = vec![service.folder().to_owned()];
@@ -120,7 +122,7 @@ fn our_tools_log_in_and_a_refusal_says_what_would_allow_it() {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
-        // One that is refused may have ended before it reads.
+        // A client that is refused may exit before it reads its input.
         let _ = child.stdin.take().unwrap().write_all(b"hello\n");
         child.wait_with_output().unwrap()
     };
@@ -131,7 +133,7 @@ fn our_tools_log_in_and_a_refusal_says_what_would_allow_it() {
     assert!(!wrong.status.success() && String::from_utf8_lossy(&wrong.stderr).contains("2035"));
     assert!(service.log().contains("the password is wrong"), "{}", service.log());
 
-    // What the log says is done, and then it works.
+    // Run the command that the log suggests, after which the put succeeds.
     let refused = run(&["amqsput", "DEV.QUEUE.1", "--user", "ann"], SECRET);
     assert!(String::from_utf8_lossy(&refused.stderr).contains("2035"));
     let log = service.log();
@@ -141,7 +143,7 @@ fn our_tools_log_in_and_a_refusal_says_what_would_allow_it() {
     tool_mqsc(&service, remedy);
     assert!(run(&["amqsput", "DEV.QUEUE.1", "--user", "ann"], SECRET).status.success());
 
-    // Changes of users count for the next connection.
+    // Changes to users take effect on the next connection.
     assert!(users(&service.data(), &["remove", "ann"]).status.success());
     assert_eq!(tool(&service, &["users", "list"]), "USER  GROUPS\nadam  mqm\nbob   people\n");
     assert!(!run(&["amqsput", "WHO", "--user", "ann"], SECRET).status.success());
@@ -175,6 +177,6 @@ fn where_other_machines_can_reach_the_listener_credentials_are_required() {
         assert_eq!(enters(channel, "ann", "guess"), Err(Reason::NOT_AUTHORIZED), "{channel}");
         assert_eq!(enters(channel, "ann", SECRET), Ok(()), "{channel}");
     }
-    // On the loopback listener beside it nothing has changed.
+    // The loopback listener still accepts connections without credentials.
     Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
 }

@@ -1,4 +1,4 @@
-//! Channels that define themselves.
+//! Tests channel auto-definition.
 
 use integration_tests::linked::{Pair, wait_for_log};
 use integration_tests::mq::{Mq, reason};
@@ -9,15 +9,15 @@ use crate::GATEWAY;
 use crate::dead_letter_handler::tool;
 use crate::undelivered::next;
 
-/// Reason of the next event, and its ErrorIdentifier if it has one.
+/// Returns the reason of the next channel event, and its ErrorIdentifier if it has one.
 fn event(service: &Service) -> (i32, Option<i32>) {
     let data = next(service, "SYSTEM.ADMIN.CHANNEL.EVENT").data;
     let words: Vec<i32> = data.as_chunks().0.iter().copied().map(i32::from_le_bytes).collect();
-    // MQCFH.Reason; and an MQCFIN: type, length, parameter, value.
+    // Word 7 is MQCFH.Reason. An MQCFIN consists of type, length, parameter and value.
     (words[7], words.windows(4).find(|found| found[..3] == [3, 16, 1013]).map(|found| found[3]))
 }
 
-/// The session of `gateway/channels.md`.
+/// An auto-defined receiver survives a kill, and the dead-letter handler forwards its misaddressed message.
 #[test]
 fn a_receiver_defines_itself_and_the_handler_brings_its_dead_letter_home() {
     let mut pair = Pair::new(GATEWAY);

@@ -1,5 +1,5 @@
-//! Backup, restore and salvage cover the whole data directory, and a restored gateway neither repeats puts nor readmits
-//! what was revoked.
+//! Checks that backup, restore and salvage cover the whole data directory, and that a restored gateway
+//! neither repeats puts nor accepts revoked credentials.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -41,7 +41,7 @@ fn give(service: &Service, verb: &[&str], names: &[&str], token: &str) {
     tool(service, &[&["devices"], verb, &["--file", "tokens.txt"]].concat());
 }
 
-/// Connects a new device, and returns its next HELLO.
+/// Connects a new device, and returns the HELLO for its next connection.
 fn first_contact(service: &Service, name: &str) -> Hello {
     let first = hello(name, "first");
     Hello { token: first.token.clone(), ..Frames::resume(service.devices(), first, Vec::new()).hello(name) }
@@ -152,7 +152,7 @@ fn revocations_after_the_backup_are_replayed() {
     service.restart();
     assert_eq!(refusal(&service, hello("ROTATED", "second")), None, "the replay is done once");
 
-    // The command that a plain restore offers, here on a service that runs already.
+    // Run the command that a plain restore suggests, against a service that is already running.
     let report = restore(&mut service, &[]);
     let since = report.split("--since ").nth(1).unwrap().split(' ').next().unwrap();
     service.restart();
@@ -166,7 +166,8 @@ fn revocations_after_the_backup_are_replayed() {
 fn a_replay_reports_and_keeps_what_was_refused() {
     let mut service = Service::start(GATEWAY);
     give(&service, &["enrol"], &["PUMP1"], "first");
-    // The gateway's own name cannot be a device, and UNKNOWN needs no revocation.
+    // The gateway's own name is not a valid device name, and the device UNKNOWN does not exist, so it needs
+    // no revocation.
     let acts = [("revoke-device", "GATE1"), ("revoke-device", "PUMP1"), ("remove-device", "UNKNOWN")];
     let line = |(act, device)| {
         let details = json!({ "device": device });

@@ -1,7 +1,9 @@
-//! Recorded conversations of IBM's classes, played step by step against the service, and damaged at one step: lengths
-//! and counts that lie, handles and conversations of others, segments cut, doubled, swapped or sent byte by byte. The
-//! handshake is played in full, so that the damage arrives where calls are decoded and executed; `bad_input` has what
-//! is not even a conversation.
+//! Replays recorded conversations of IBM's classes against the service, step by step, and corrupts one step.
+//!
+//! The corruptions are wrong lengths and counts, other clients' handles and conversations, and segments that
+//! are truncated, duplicated, swapped or sent byte by byte. The handshake is replayed in full, so that the
+//! corruption reaches the code that decodes and executes calls. `bad_input` covers input that is not a
+//! conversation at all.
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
@@ -23,40 +25,42 @@ use rand::{Rng, RngExt};
 
 use crate::GATEWAY;
 
-/// Level 12 without shared conversations, and level 13 with several on the socket.
+/// One recording at FAP level 12 without shared conversations, and one at level 13 with several conversations
+/// on the socket.
 const RECORDINGS: [&str; 2] = ["base-fap12-tsh.jsonl", "jms-syncget.jsonl"];
-/// That of the second; an initial data above it would be refused.
+/// Limits the FAP level to that of the second recording. With a higher level, its initial data would be
+/// refused.
 const CONFIG: &str = "[queue_manager]\nfap_level_max = 13\n";
-/// The good client's own queue; and messages as long as the recorded channel allows.
+/// Defines the well-behaved client's queue, and allows messages as long as the recorded channel did.
 const SCRIPT: &str = "DEFINE QLOCAL(APP.GOOD)\n\
                       ALTER CHANNEL(DEV.APP.SVRCONN) CHLTYPE(SVRCONN) MAXMSGL(104857600)\n";
-/// Damaged conversations.
+/// The number of corrupted conversations.
 const CONVERSATIONS: usize = 480;
-/// Of them at the same time.
+/// The number of corrupted conversations that run concurrently.
 const AT_ONCE: usize = 6;
-/// How much more memory they may leave behind.
+/// The maximum growth in resident memory after all conversations, in KiB.
 const MORE_KIB_MAX: u64 = 8 * 1024;
-/// What must come, comes within this.
+/// The timeout for a reply that must arrive.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// How long the answer to a damaged step is waited for; it may rightly never come.
+/// The timeout for the reply to a corrupted step, which may legitimately never arrive.
 const IMPATIENCE: Duration = Duration::from_millis(30);
 
-/// What each recorded MQGET waits.
+/// The wait interval given to each recorded MQGET, in milliseconds.
 const WAIT_MS: u32 = 1;
 
 const INITIAL_DATA: u8 = 0x01;
 const STATUS: u8 = 0x05;
 const NOTIFICATION: u8 = 0x0F;
 const MQDISC_REPLY: u8 = 0x92;
-/// Calls; their replies are 16 higher.
+/// The segment types of MQI calls. The type of each reply is 16 higher.
 const CALLS: Range<u8> = 0x81..0x90;
-/// Calls that name a handle, without SPI: MQCLOSE to MQINQ.
+/// The calls that carry an object handle, excluding SPI: MQCLOSE to MQINQ.
 const WITH_HANDLE: Range<u8> = 0x84..0x8A;
-/// ControlFlags1: the first and the last segment of a call.
+/// The ControlFlags1 bits that mark the first and the last segment of a call.
 const FIRST: u8 = 0x10;
 const LAST: u8 = 0x20;
 
-/// Numbers that lengths, counts, offsets and handles should never be trusted with.
+/// Boundary values to substitute for lengths, counts, offsets and handles.
 const EXTREMES: [u32; 12] = [
     0,
     1,
@@ -72,24 +76,24 @@ const EXTREMES: [u32; 12] = [
     0xFFFF_FFFF,
 ];
 
-/// A segment of the client, and the answer that it waits for.
+/// A client segment, and the type of the reply that the client waits for.
 #[derive(Debug, Clone)]
 struct Step {
     bytes: Vec<u8>,
     answer: Option<u8>,
-    /// The handle that the recorded answer gave.
+    /// The object handle returned by the recorded reply.
     opened: Option<u32>,
 }
 
-/// How the bytes of a step go out.
+/// How the bytes of a step are split into writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Pieces {
     Whole,
-    /// In pieces of this length, each in a packet of its own.
+    /// Pieces of this length, each in its own packet.
     Of(usize),
 }
 
-/// Where the part of a segment begins that is the same in all of its headers.
+/// Returns the offset of the fields that all types of transport header share.
 fn common(segment: &[u8]) -> usize {
     if segment.starts_with(b"TSH ") { 8 } else { 16 }
 }
@@ -102,17 +106,17 @@ fn has(segment: &[u8], flag: u8) -> bool {
     segment.get(common(segment) + 2).is_some_and(|flags| flags & flag != 0)
 }
 
-/// The conversation of a shared socket; nothing on others.
+/// Returns the conversation id of a segment on a shared socket. It is empty for other segments.
 fn conversation(segment: &[u8]) -> Vec<u8> {
     segment[8..common(segment)].iter().copied().take(4).collect()
 }
 
-/// Where the body begins.
+/// Returns the offset of the segment's body.
 fn body(segment: &[u8]) -> usize {
     common(segment) + 20
 }
 
-/// The ObjectHandle of the API header, as the bytes are: both ends here are little-endian.
+/// Returns the ObjectHandle of the API header. Both ends are little-endian in these recordings.
 fn handle(segment: &[u8]) -> Option<u32> {
     let at = body(segment) + 12;
     segment.get(at..at + 4).and_then(|bytes| bytes.try_into().ok()).map(u32::from_le_bytes)
@@ -124,14 +128,14 @@ fn set_u32(segment: &mut [u8], at: usize, value: [u8; 4]) {
     }
 }
 
-/// The SegmentLength says what is there.
+/// Sets SegmentLength to the segment's actual length.
 fn fit_length(segment: &mut [u8]) {
     let length = u32::try_from(segment.len()).unwrap();
     set_u32(segment, 4, length.to_be_bytes());
 }
 
-/// A recording as steps, up to where messages begin to come unasked. Calls whose first segment was too long to be
-/// recorded are left out.
+/// Parses a recording into steps, up to the first unsolicited notification. Omits calls whose first segment
+/// was too long to be recorded.
 fn steps(recording: &str) -> Vec<Step> {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/wire").join(recording);
     let text = std::fs::read_to_string(file).unwrap();
@@ -148,7 +152,8 @@ fn steps(recording: &str) -> Vec<Step> {
         }
         if segment["dir"] == "c>s" {
             if let Some(gmo) = bytes.windows(4).position(|id| id == b"GMO ") {
-                // WaitInterval: the message that came then does not come now.
+                // Shorten WaitInterval, because the message that arrived in the recording does not arrive in
+                // the replay.
                 set_u32(&mut bytes, gmo + 12, WAIT_MS.to_le_bytes());
             }
             let goes_on = steps
@@ -156,7 +161,7 @@ fn steps(recording: &str) -> Vec<Step> {
                 .is_some_and(|step: &Step| self::kind(&step.bytes) == Some(kind) && !has(&step.bytes, LAST));
             left_out = CALLS.contains(&kind) && !has(&bytes, FIRST) && !goes_on;
             if !left_out {
-                // An answer that was too long to be recorded comes all the same.
+                // Expect a reply even if it was too long to be recorded.
                 let answer = (CALLS.contains(&kind) && has(&bytes, LAST)).then_some(kind + 0x10);
                 steps.push(Step { bytes, answer, opened: None });
             }
@@ -175,20 +180,20 @@ fn steps(recording: &str) -> Vec<Step> {
     steps
 }
 
-/// What came of a conversation.
+/// The result of a replayed conversation.
 #[derive(Debug, Default)]
 struct Played {
-    /// Segments that the service sent.
+    /// The number of segments that the service sent.
     answers: usize,
-    /// MQDISC that were answered: all before them was in order.
+    /// The number of MQDISC replies. Each shows that the conversation was valid up to that point.
     disconnected: usize,
 }
 
-/// One socket that plays.
+/// Replays a recording on one socket.
 struct Player {
     stream: TcpStream,
     received: Vec<u8>,
-    /// By conversation and handle of the recording: the handle that the service gave.
+    /// Maps the conversation id and handle in the recording to the handle that the service returned.
     handles: BTreeMap<(Vec<u8>, u32), u32>,
     played: Played,
 }
@@ -200,7 +205,8 @@ impl Player {
         Self { stream, received: Vec::new(), handles: BTreeMap::new(), played: Played::default() }
     }
 
-    /// Sends a step, with the handle that the service gave; false if the service has ended the conversation.
+    /// Sends a step, substituting the handle that the service returned. Returns `false` if the service has
+    /// closed the connection.
     fn send(&mut self, bytes: &[u8], pieces: Pieces) -> bool {
         let mut bytes = bytes.to_vec();
         let named = handle(&bytes).filter(|_| kind(&bytes).is_some_and(|kind| WITH_HANDLE.contains(&kind)));
@@ -214,7 +220,7 @@ impl Player {
         }
     }
 
-    /// Reads until the answer to a step has come, or nothing comes any more.
+    /// Reads until the reply to `step` arrives. Returns `false` on a timeout or at the end of the stream.
     fn answered(&mut self, step: &Step, patience: Duration) -> bool {
         let Some(wanted) = step.answer else { return true };
         self.stream.set_read_timeout(Some(patience)).unwrap();
@@ -250,7 +256,7 @@ impl Player {
         }
     }
 
-    /// Ends its own side, and waits until the service has ended too.
+    /// Shuts down the write side, and waits until the service closes the connection.
     fn end(mut self) -> Played {
         let _ = self.stream.shutdown(Shutdown::Write);
         self.stream.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -266,7 +272,7 @@ impl Player {
     }
 }
 
-/// Plays a conversation as it was recorded, in pieces.
+/// Replays a conversation without corruption, splitting the writes as `pieces` specifies.
 fn play(to: SocketAddr, steps: &[Step], pieces: Pieces) -> Played {
     let mut player = Player::connect(to);
     for (number, step) in steps.iter().enumerate() {
@@ -276,7 +282,7 @@ fn play(to: SocketAddr, steps: &[Step], pieces: Pieces) -> Played {
     player.end()
 }
 
-/// Plays a conversation up to a step, then that step damaged, then the rest as far as the service takes it.
+/// Replays a conversation with one random step corrupted, and continues for as long as the service replies.
 fn play_damaged(to: SocketAddr, steps: &[Step], rng: &mut StdRng) -> Played {
     let chosen = rng.random_range(0..steps.len());
     let (damaged, last) = damaged(steps, chosen, rng);
@@ -284,7 +290,7 @@ fn play_damaged(to: SocketAddr, steps: &[Step], rng: &mut StdRng) -> Played {
         if rng.random_range(0..8) == 0 { Pieces::Of(rng.random_range(1..64)) } else { Pieces::Whole };
     let mut player = Player::connect(to);
     for step in &steps[..chosen] {
-        // A message that others took away is no reason to stop.
+        // Another conversation may have consumed an expected message, so a missing reply is not a failure.
         if !player.send(&step.bytes, Pieces::Whole) || !player.answered(step, PATIENCE) {
             return player.end();
         }
@@ -303,19 +309,19 @@ fn play_damaged(to: SocketAddr, steps: &[Step], rng: &mut StdRng) -> Played {
     player.end()
 }
 
-/// What is sent in place of a step, and whether nothing can come after it.
+/// Returns the segments to send in place of a step, and whether the conversation must end after them.
 fn damaged(steps: &[Step], chosen: usize, rng: &mut StdRng) -> (Vec<Vec<u8>>, bool) {
     let mut bytes = steps[chosen].bytes.clone();
     let common = common(&bytes);
     let start = body(&bytes);
     let extreme = EXTREMES[rng.random_range(0..EXTREMES.len())];
     match rng.random_range(0..14) {
-        // A segment that never ends.
+        // An incomplete segment.
         0 => {
             bytes.truncate(rng.random_range(0..bytes.len()));
             return (vec![bytes], true);
         }
-        // A shorter or longer body than its structures need, in a segment that is right.
+        // A well-formed segment whose body is shorter or longer than its structures require.
         1 => {
             bytes.truncate(rng.random_range(start.min(bytes.len())..=bytes.len()));
             fit_length(&mut bytes);
@@ -327,7 +333,8 @@ fn damaged(steps: &[Step], chosen: usize, rng: &mut StdRng) -> (Vec<Vec<u8>>, bo
             fit_length(&mut bytes);
         }
         3 => set_u32(&mut bytes, 4, extreme.to_be_bytes()),
-        // A field of the body: a length, a count, an offset, a version, options, a handle.
+        // A boundary value in a field of the body, such as a length, count, offset, version, options or
+        // handle.
         4..=7 => {
             let fields = (bytes.len() - start.min(bytes.len())) / 4;
             if fields > 0 {
@@ -341,15 +348,15 @@ fn damaged(steps: &[Step], chosen: usize, rng: &mut StdRng) -> (Vec<Vec<u8>>, bo
                 bytes[at] = rng.random();
             }
         }
-        // Another conversation, another request.
+        // A wrong conversation id or request id.
         9 => {
             let at =
                 if common == 8 { 4 + 4 * rng.random_range(1..6) } else { 8 + 4 * rng.random_range(0..2) };
             set_u32(&mut bytes, at, rng.random_range(0_u32..8).to_be_bytes());
         }
-        // Another's handle.
+        // Another client's handle.
         10 => set_u32(&mut bytes, start + 12, rng.random_range(0_u32..24).to_le_bytes()),
-        // Another type, other control flags.
+        // A wrong segment type or wrong control flags.
         11 => {
             let at = common + rng.random_range(1..3);
             bytes[at] = rng.random();
@@ -363,7 +370,8 @@ fn damaged(steps: &[Step], chosen: usize, rng: &mut StdRng) -> (Vec<Vec<u8>>, bo
     (vec![bytes], false)
 }
 
-/// One round after the other on its own queue until told to stop; each must work.
+/// Puts and gets on a separate queue until `stop` is set, and returns the number of rounds. Every round must
+/// succeed.
 fn good_rounds(options: &ConnectOptions, stop: &AtomicBool) -> usize {
     let mut app = Mq::connect(options).unwrap();
     let handle = app.open("APP.GOOD", "", OpenOptions::OUTPUT | OpenOptions::INPUT_SHARED).unwrap();
@@ -388,7 +396,7 @@ fn bad_calls_harm_nobody_else() {
     let recordings = RECORDINGS.map(steps);
     let to = service.mq();
     for (name, steps) in RECORDINGS.iter().zip(&recordings) {
-        // However it is cut up, and byte by byte, it is the same conversation.
+        // The conversation must succeed however its bytes are split, even byte by byte.
         for pieces in [Pieces::Whole, Pieces::Of(1), Pieces::Of(7), Pieces::Of(29)] {
             let played = play(to, steps, pieces);
             let wanted = steps.iter().filter(|step| step.answer == Some(MQDISC_REPLY)).count();
@@ -404,7 +412,8 @@ fn bad_calls_harm_nobody_else() {
             for _ in 0..AT_ONCE {
                 scope.spawn(|| {
                     while let Some(number) = claim(&next, until) {
-                        // Each has its own numbers: threads do not change what a seed repeats.
+                        // Each conversation has its own generator, so that thread scheduling does not affect
+                        // what a seed reproduces.
                         let mut rng = seed.rng_of(number as u64);
                         let played = play_damaged(to, &recordings[number % RECORDINGS.len()], &mut rng);
                         answers.fetch_add(played.answers, Ordering::Relaxed);
@@ -415,7 +424,7 @@ fn bad_calls_harm_nobody_else() {
         });
     };
     service.warm_up_store();
-    // What the first conversations allocate once is not a leak.
+    // Warm up, so that one-time allocations do not count as a leak.
     all(CONVERSATIONS / 6);
     let before = service.resident_kib();
     let stop = AtomicBool::new(false);

@@ -1,5 +1,5 @@
-//! Random, damaged and truncated bytes on both listeners: that connection ends, with a reason in the log; nobody else
-//! notices, and nothing is left in memory.
+//! Sends random, corrupted and truncated bytes to the MQ and device listeners. Each such connection must be
+//! closed with a reason in the log, without affecting other clients or leaking memory.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -20,19 +20,19 @@ use rand::{Rng, RngExt};
 
 use crate::{DEVICE_SIM, GATEWAY};
 
-/// Bad connections, half of them on each listener.
+/// The number of bad connections, half of them on each listener.
 const CONNECTIONS: usize = 1000;
-/// How much more memory they may leave behind.
+/// The maximum growth in resident memory after all connections, in KiB.
 const MORE_KIB_MAX: u64 = 5 * 1024;
-/// A connection ends within this.
+/// The timeout for the service to close a connection.
 const END: Duration = Duration::from_secs(30);
-/// Bad connections at the same time.
+/// The number of concurrent bad connections.
 const AT_ONCE: usize = 8;
-/// Messages that a device gets while they come and go.
+/// The number of messages that a well-behaved device receives during the test.
 const GOOD_MESSAGES: usize = 20;
 
-/// What a well-behaved client sends, to be cut and damaged: the recorded session of IBM's client at FAP 12. It comes all at
-/// once, so it is judged by its first segments; `bad_calls` plays conversations step by step.
+/// Returns valid MQ client input to corrupt: the recorded session of IBM's client at FAP 12. It is sent all
+/// at once, so only its first segments matter. `bad_calls` replays conversations step by step.
 fn mq_bytes() -> Vec<u8> {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/wire/base-fap12-tsh.jsonl");
     let text = std::fs::read_to_string(file).unwrap();
@@ -49,7 +49,7 @@ fn mq_bytes() -> Vec<u8> {
     bytes
 }
 
-/// What a device says first.
+/// Returns the first bytes that a device sends.
 fn device_bytes() -> Vec<u8> {
     let now = Instant::now();
     let settings = mqe::device_end::DeviceSettings::new("DEV77777".parse().unwrap());
@@ -60,7 +60,8 @@ fn device_bytes() -> Vec<u8> {
     bytes
 }
 
-/// A damaged conversation; the flag says that it cannot be taken for a client that merely went away.
+/// Returns a corrupted version of `good`, and whether it is certainly invalid rather than possibly a client
+/// that disconnected early.
 fn damaged(good: &[u8], rng: &mut StdRng) -> (Vec<u8>, bool) {
     let random = |length: usize, rng: &mut StdRng| {
         let mut bytes = vec![0; length];
@@ -69,7 +70,7 @@ fn damaged(good: &[u8], rng: &mut StdRng) -> (Vec<u8>, bool) {
     };
     let cut = good[..rng.random_range(0..good.len())].to_vec();
     match rng.random_range(0..4) {
-        // Never by chance the first byte of a TSH or of a length that is accepted.
+        // The 0xFF prefix ensures that the input never starts with a TSH or a valid length by chance.
         0 => {
             let length = rng.random_range(64..4096);
             (vec![0xFF; 4].into_iter().chain(random(length, rng)).collect(), true)
@@ -91,12 +92,13 @@ fn damaged(good: &[u8], rng: &mut StdRng) -> (Vec<u8>, bool) {
     }
 }
 
-/// Sends, ends its own side, and waits until the other has ended too. Gives the own port.
+/// Sends `bytes`, shuts down the write side, and waits until the service closes the connection. Returns the
+/// local port.
 fn bad_connection(to: SocketAddr, bytes: &[u8]) -> u16 {
     let mut stream = TcpStream::connect(to).unwrap();
     let port = stream.local_addr().unwrap().port();
     stream.set_read_timeout(Some(END)).unwrap();
-    // The service may have ended it before all was written.
+    // The service may close the connection before everything is written.
     let _ = stream.write_all(bytes);
     let _ = stream.shutdown(Shutdown::Write);
     read_to_end(&mut stream);
@@ -116,7 +118,7 @@ fn read_to_end(stream: &mut TcpStream) {
     }
 }
 
-/// One round after the other until told to stop; each must work.
+/// Puts and gets until `stop` is set, and returns the number of rounds. Every round must succeed.
 fn good_rounds(options: &ConnectOptions, stop: &AtomicBool) -> usize {
     let mut app = Mq::connect(options).unwrap();
     let handle = app.open("APP.GOOD", "", OpenOptions::OUTPUT | OpenOptions::INPUT_SHARED).unwrap();
@@ -136,7 +138,7 @@ fn good_rounds(options: &ConnectOptions, stop: &AtomicBool) -> usize {
 #[test]
 fn bad_connections_end_and_nobody_else_notices() {
     let seed = Seed::new("bad_input");
-    // A queue of its own for the good client: damaged conversations still put and get.
+    // The well-behaved client needs its own queue, because corrupted conversations can still put and get.
     let service = Service::prepare(GATEWAY).with(&["--mqsc", "good.mqsc"]);
     // Any debug directive turns the rate limit of the log off.
     let mut service = service.after_shell("export RUST_LOG=info,none=debug");
@@ -145,7 +147,7 @@ fn bad_connections_end_and_nobody_else_notices() {
     let options = service.connect_options("DEV.APP.SVRCONN");
     let device = Device::new(DEVICE_SIM, service.devices(), "DEV00001", service.folder());
     let mut app = Mq::connect(&options).unwrap();
-    // Both ways were used once before memory is measured.
+    // Exercise both protocols once before measuring memory.
     app.put_one("ORDERS%DEV00001", "GATE1", "first").unwrap();
     device.pull(1);
     service.warm_up_store();
@@ -203,7 +205,7 @@ fn bad_connections_end_and_nobody_else_notices() {
     assert!(!log.contains("panicked"), "{log}");
 }
 
-/// Whether the log says why the connection from this port ended.
+/// Returns `true` if the log gives a reason for closing the connection from `port`.
 fn gives_reason(log: &str, port: u16) -> bool {
     let peer = format!("127.0.0.1:{port}");
     log.lines()

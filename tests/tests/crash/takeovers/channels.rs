@@ -1,4 +1,5 @@
-//! Message channels to and from a gateway whose active node freezes or is lost in the middle of their batches.
+//! Tests message channels to and from a gateway whose active node freezes or is lost in the middle of a
+//! batch.
 
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ use crate::{CONFIG, GATEWAY};
 
 const UNIT: usize = 100;
 
-/// Messages go from QM.ONE through the gateway to QM.THREE, so that its nodes are a receiver and a sender at once.
+/// Messages travel from QM.ONE through the gateway to QM.THREE, so that the active node is both a receiver
+/// and a sender.
 #[test]
 fn channels_at_both_ends_are_exact_through_takeovers() {
     let seed = Seed::new("takeovers_channels");
@@ -59,7 +61,8 @@ fn channels_at_both_ends_are_exact_through_takeovers() {
         } else {
             nodes[victim].freeze();
             nodes[1 - victim].wait_until(Role::Active);
-            // The old node wakes up after its partners have left it, or while they are still deciding about its batches.
+            // Resume the old node either after its channel partners have failed over, or while they are still
+            // resolving its batches.
             if round % 3 == 0 {
                 wait_for((round + 1) * UNIT);
             }
@@ -68,7 +71,7 @@ fn channels_at_both_ends_are_exact_through_takeovers() {
         nodes[victim].wait_until(Role::Standby);
         wait_for((round + 1) * UNIT);
     }
-    // A repeat would arrive before this one.
+    // A duplicate would arrive before this last message.
     put_numbers(&one, "QM.THREE", rounds * UNIT..rounds * UNIT + 1);
     wait_for(rounds * UNIT + 1);
     assert_eq!(got, (0..=rounds * UNIT).collect::<Vec<_>>());

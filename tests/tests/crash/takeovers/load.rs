@@ -1,4 +1,5 @@
-//! Steady traffic in both directions between a remote queue manager and native, MQTT and HTTP devices, through two nodes.
+//! Steady traffic in both directions between a remote queue manager and native, MQTT and HTTP devices,
+//! through two nodes.
 
 use std::process::Command;
 use std::time::Duration;
@@ -13,11 +14,11 @@ use super::TIME;
 use crate::fleet::exact;
 use crate::{CONFIG, DEVICE_SIM, GATEWAY};
 
-/// One kind of fleet. When a run of it has ended exactly, the next begins with new devices.
+/// One kind of fleet. When a run finishes with an exact ledger, the next run starts with new devices.
 struct Fleet {
     name: &'static str,
     devices: u64,
-    /// For each device and direction.
+    /// The number of messages per device and direction.
     messages: u64,
     options: String,
     runs: u64,
@@ -31,11 +32,13 @@ pub(super) struct Load {
 }
 
 impl Load {
-    /// Starts the queue manager and the nodes, given the database's connection string and the lease in milliseconds.
+    /// Starts the queue manager and the nodes, given the database's connection string and the lease in
+    /// milliseconds.
     pub(super) fn start((database, lease_ms): (&str, u32), seed: u64) -> (Self, Nodes) {
         let mut hq = remote::queue_manager(GATEWAY);
         hq.restart();
-        // DISCINT ends a frozen node's connection, which holds the transmission queue and perhaps a unit of work.
+        // DISCINT closes a frozen node's connection, which holds the transmission queue and possibly a unit
+        // of work.
         hq.mqsc("ALTER CHANNEL(DEV.ADMIN.SVRCONN) CHLTYPE(SVRCONN) DISCINT(2)");
         let config = format!(
             "{CONFIG}[ha]\nlease_ms = {lease_ms}\n[devices]\nheartbeat_seconds = 1\n\
@@ -63,7 +66,8 @@ impl Load {
         (Self { fleets, hq, seed }, Nodes::start_all(["a", "b"].map(node)))
     }
 
-    /// Waits until new messages have come from the queue manager to devices, and from devices to the queue manager.
+    /// Waits until new messages have travelled from the queue manager to devices, and from devices to the
+    /// queue manager.
     pub(super) fn wait_for_progress(&mut self, nodes: &mut Nodes) {
         let mut first = None;
         wait::until("traffic in both directions", TIME, || {
@@ -71,7 +75,7 @@ impl Load {
             wait::pause(Duration::from_millis(50));
             let active = nodes.active_now()?;
             let now = counts(&nodes[active])?;
-            // A source counts from the takeover on, and a busy machine can cause one more.
+            // A source's counter restarts at each takeover, and a busy host can cause an extra takeover.
             let before = first.get_or_insert(now);
             *before = std::array::from_fn(|index| before[index].min(now[index]));
             now.iter().zip(before).all(|(now, before)| now > before).then_some(())
@@ -103,7 +107,8 @@ impl Load {
         }
     }
 
-    /// Lets the fleets end, and fails unless they were exact and nothing is left anywhere. Returns the number of messages.
+    /// Waits for the fleets to finish, and asserts that their ledgers are exact and all queues are empty.
+    /// Returns the number of messages.
     pub(super) fn finish(mut self, nodes: &mut Nodes) -> u64 {
         self.fleets.iter_mut().for_each(|fleet| fleet.check(&self.hq));
         let (down, active) = (self.fleets.iter().map(Fleet::messages_each_way).sum::<u64>(), nodes.active());
@@ -119,7 +124,7 @@ impl Load {
 }
 
 impl Fleet {
-    /// Waits for the end of the run, which must be exact.
+    /// Waits for the current run to finish, and asserts that its ledger is exact.
     fn check(&mut self, hq: &Service) {
         if let Some(process) = self.running.take() {
             exact(process, &hq.folder().join(format!("{}.json", self.name)), TIME);
@@ -131,7 +136,8 @@ impl Fleet {
     }
 }
 
-/// Returns the messages that the source has taken, that devices have confirmed, and that the outbox has put.
+/// Returns the numbers of messages that the source has transferred, that devices have confirmed, and that the
+/// outbox has put.
 fn counts(node: &Service) -> Option<[u64; 3]> {
     let status: Value = serde_json::from_str(&node.try_get("/status").ok()?.1).ok()?;
     let moved = |kind: &str| {

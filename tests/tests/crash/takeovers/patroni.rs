@@ -1,4 +1,4 @@
-//! The database fails over under Patroni, with the settings of `gateway/examples/ha/patroni.yml`.
+//! Tests a failover of the database under Patroni, with the settings of `gateway/examples/ha/patroni.yml`.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -18,7 +18,7 @@ use super::load::Load;
 
 const SUPERUSER_PASSWORD: &str = "superuser-password";
 
-/// Patroni and its PostgreSQL server. Dropping it ends both at once, as the loss of their machine would.
+/// Patroni and its PostgreSQL server. Dropping it stops both immediately, as the loss of their host would.
 struct Member {
     patroni: Process,
     directory: PathBuf,
@@ -29,7 +29,7 @@ struct Member {
 impl Member {
     fn start(name: &str, (patroni, programs): (&Path, &Path), etcd: SocketAddr, folder: &Path) -> Self {
         let (directory, database, api) = (folder.join(name), free_address(), free_address());
-        // If the test program dies, SIGTERM makes Patroni stop its server too.
+        // If the test process exits, SIGTERM makes Patroni stop its server too.
         let mut command = unprivileged("setpriv", folder);
         command.arg("--pdeathsig=TERM").arg(patroni);
         command.arg("patroni.yml").env("PATRONI_NAME", name).env("PATRONI_ETCD3_HOSTS", etcd.to_string());
@@ -47,7 +47,7 @@ impl Member {
         Self { patroni: Process::start_tied(name, command, folder), directory, database, api }
     }
 
-    /// Whether Patroni's health check for a role passes.
+    /// Returns `true` if Patroni's health check for `role` passes.
     fn is(&self, role: &str) -> bool {
         let ask = || {
             let (mut stream, mut response) = (TcpStream::connect(self.api)?, String::new());
@@ -99,7 +99,7 @@ fn a_fleet_is_exact_through_a_failover_of_the_database() {
     );
     command.args(line.split(' '));
     let _etcd = Process::start_tied("etcd", command, folder);
-    // The leader would otherwise arm the machine's watchdog device, and the test kills the leader.
+    // The leader would otherwise arm the host's watchdog device, and the test kills the leader.
     let settings =
         std::fs::read_to_string(ha::example("patroni.yml")).unwrap() + "watchdog:\n  mode: 'off'\n";
     std::fs::write(folder.join("patroni.yml"), settings).unwrap();
