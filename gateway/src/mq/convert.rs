@@ -28,16 +28,28 @@ pub(super) struct Pending {
 pub(super) enum Kept {
     Nothing,
     /// MQCONN: the connection id to return to the client, and the delay before a refusal.
-    Connect { connection_id: [u8; 24], fail_delay: Duration },
+    Connect {
+        connection_id: [u8; 24],
+        fail_delay: Duration,
+    },
     /// MQOPEN: whether to save message contexts for this handle.
-    Open { save_context: bool },
+    Open {
+        save_context: bool,
+    },
     /// MQGET: the request, for a retry after a hash collision on an id, and the target encoding and CCSID if
     /// the data must be converted.
-    Get { request: Box<qmgr::GetRequest>, wanted: Option<(Encoding, Ccsid)> },
+    Get {
+        request: Box<qmgr::GetRequest>,
+        wanted: Option<(Encoding, Ccsid)>,
+    },
     /// MQCLOSE: the handle whose saved context is dropped.
-    Close { handle: i32 },
+    Close {
+        handle: i32,
+    },
     /// MQPUT1: the object descriptor to return.
-    Put1 { od: Box<Mqod> },
+    Put1 {
+        od: Box<Mqod>,
+    },
     /// MQDISC, which ends the connection.
     Disconnect,
 }

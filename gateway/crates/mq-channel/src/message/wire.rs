@@ -250,7 +250,10 @@ fn write_part(
 pub(crate) enum Said {
     /// An acknowledgement, or a status that reports no error.
     Fine,
-    Error { code: StatusCode, value: Option<u32> },
+    Error {
+        code: StatusCode,
+        value: Option<u32>,
+    },
 }
 
 /// Decodes a STATUS segment.

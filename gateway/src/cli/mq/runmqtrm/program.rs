@@ -43,10 +43,7 @@ pub(super) enum NotStarted {
     },
     /// The operating system could not start the program.
     #[error("cannot start {program:?}: {source}")]
-    Refused {
-        program: OsString,
-        source: io::Error,
-    },
+    Refused { program: OsString, source: io::Error },
 }
 
 fn of_channels(kind: ApplType) -> &'static str {
