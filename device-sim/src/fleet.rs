@@ -10,7 +10,7 @@
 //! This module prints nothing. [`run`] returns a [`Report`], and [`Progress`] tracks a run in progress.
 
 mod application;
-mod books;
+mod run_state;
 mod chart;
 mod client;
 mod devices;
@@ -27,7 +27,7 @@ mod payload;
 mod protocols;
 mod putter;
 mod report;
-mod room;
+mod queue_capacity;
 mod shared;
 mod tls;
 mod tokens;
@@ -40,7 +40,7 @@ use anyhow::Context;
 use tokio::task::JoinSet;
 use tokio::time::{self, Instant};
 
-pub use books::{Sample, WaySample};
+pub use run_state::{Sample, WaySample};
 pub use faults::{Faults, FaultsError};
 pub use ledger::{Account, Arrival, Findings, Ledger};
 pub use options::{Direction, FleetOptions};

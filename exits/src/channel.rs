@@ -17,7 +17,7 @@ mod deflate;
 mod host;
 mod message;
 mod retry;
-mod seats;
+mod exit_set;
 mod security;
 mod segment;
 #[cfg(test)]

@@ -5,7 +5,7 @@
 //! | Module | Contents |
 //! |---|---|
 //! | `starter` | starts and stops channels as the queue manager requests |
-//! | `calling`, `called` | the startup of outbound and inbound channels |
+//! | `outbound`, `inbound` | the startup of outbound and inbound channels |
 //! | `sending`, `receiving` | message transfer at each end |
 //! | `outgoing` | prepares a message from the transmission queue for sending |
 //! | `auto_definition` | automatic channel definition |
@@ -17,8 +17,8 @@
 
 mod address;
 mod auto_definition;
-mod called;
-mod calling;
+mod inbound;
+mod outbound;
 mod doubt;
 mod error;
 mod exits;
@@ -45,7 +45,7 @@ use tokio_util::sync::CancellationToken;
 use crate::core::{Bodies, ChannelCommand, Command, ConnectionCount, CoreHandle, Lane, Stopped};
 use crate::net::{Certificates, Pipe};
 
-pub(crate) use called::serve;
+pub(crate) use inbound::serve;
 pub(crate) use doubt::{Order, resolve};
 pub(crate) use exits::{exit_names, named_exits};
 pub(crate) use starter::Starter;

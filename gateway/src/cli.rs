@@ -15,7 +15,7 @@ mod mq;
 mod operators;
 mod owner;
 mod password;
-mod place;
+mod location;
 mod preflight;
 mod response;
 mod run;
@@ -34,7 +34,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use mqe_exits::Registry;
 use user_input::Capped;
 
-use mq::instead::Instead;
+use mq::unsupported::Instead;
 
 use crate::settings::Problems;
 use crate::telemetry;
@@ -139,17 +139,17 @@ enum Command {
     /// Generate man pages
     Man(manual::ManArgs),
     #[command(hide = true, about = "Not needed with mqe-gateway; prints the equivalent")]
-    Crtmqm(mq::instead::InsteadArgs),
+    Crtmqm(mq::unsupported::InsteadArgs),
     #[command(hide = true, about = "Not needed with mqe-gateway; prints the equivalent")]
-    Strmqm(mq::instead::InsteadArgs),
+    Strmqm(mq::unsupported::InsteadArgs),
     #[command(hide = true, about = "Not needed with mqe-gateway; prints the equivalent")]
-    Endmqm(mq::instead::InsteadArgs),
+    Endmqm(mq::unsupported::InsteadArgs),
     #[command(hide = true, about = "Not needed with mqe-gateway; prints the equivalent")]
-    Runmqchi(mq::instead::InsteadArgs),
+    Runmqchi(mq::unsupported::InsteadArgs),
     #[command(hide = true, about = "Not needed with mqe-gateway; prints the equivalent")]
-    Runmqlsr(mq::instead::InsteadArgs),
+    Runmqlsr(mq::unsupported::InsteadArgs),
     #[command(hide = true, about = "Not needed with mqe-gateway; prints the equivalent")]
-    Dltmqm(mq::instead::InsteadArgs),
+    Dltmqm(mq::unsupported::InsteadArgs),
 }
 
 impl Cli {
@@ -216,8 +216,8 @@ fn dispatch(registry: Registry) -> ExitCode {
         Command::Setmqaut(args) => mq::authority::set(&args),
         Command::Dspmqaut(args) => mq::authority::display(&args),
         Command::Dmpmqaut(args) => mq::authority::dump(&args),
-        Command::Runmqlsr(_) => mq::instead::run(Instead::Runmqlsr),
-        Command::Dltmqm(_) => mq::instead::run(Instead::Dltmqm),
+        Command::Runmqlsr(_) => mq::unsupported::run(Instead::Runmqlsr),
+        Command::Dltmqm(_) => mq::unsupported::run(Instead::Dltmqm),
         Command::Amqsput(args) => mq::amqsput::run(&args),
         Command::Amqsget(args) => mq::amqsget::run(&args),
         Command::Amqsbcg(args) => mq::amqsbcg::run(&args),
@@ -227,10 +227,10 @@ fn dispatch(registry: Registry) -> ExitCode {
         Command::InstallLinks(args) => links::run(&args, &Cli::command()),
         Command::Completions(args) => manual::completions(&args, Cli::command()),
         Command::Man(args) => manual::pages(&args, Cli::command()),
-        Command::Crtmqm(_) => mq::instead::run(Instead::Crtmqm),
-        Command::Strmqm(_) => mq::instead::run(Instead::Strmqm),
-        Command::Endmqm(_) => mq::instead::run(Instead::Endmqm),
-        Command::Runmqchi(_) => mq::instead::run(Instead::Runmqchi),
+        Command::Crtmqm(_) => mq::unsupported::run(Instead::Crtmqm),
+        Command::Strmqm(_) => mq::unsupported::run(Instead::Strmqm),
+        Command::Endmqm(_) => mq::unsupported::run(Instead::Endmqm),
+        Command::Runmqchi(_) => mq::unsupported::run(Instead::Runmqchi),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

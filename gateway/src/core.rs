@@ -20,13 +20,13 @@ mod effects;
 mod handle;
 mod jms;
 mod lanes;
-mod newest;
+mod watch;
 mod operator;
 mod reload;
 mod storage;
 #[cfg(test)]
 pub(crate) mod tests;
-mod turn;
+mod event_loop;
 mod wiring;
 
 pub(crate) use application::Application;
@@ -38,9 +38,9 @@ pub(crate) use command::{
 };
 pub(crate) use command_server::{Exchange, Shown};
 pub(crate) use delivery::dead_letter::{dead_letter, split};
-pub(crate) use delivery::hand_over::{APPL_NAME, dead_letter_by, dead_letter_message};
+pub(crate) use delivery::transfer::{APPL_NAME, dead_letter_by, dead_letter_message};
 pub(crate) use delivery::outbox::{EndedHere, NextBatch, NextEntry, OutboxBell, OutboxCommand};
-pub(crate) use delivery::owed::EXPIRED;
+pub(crate) use delivery::reports::EXPIRED;
 pub(crate) use delivery::redrive::redrive_queue;
 pub(crate) use delivery::remote::{RemoteBatch, RemoteState};
 pub(crate) use delivery::tokens::reply_token;
@@ -60,5 +60,5 @@ pub(crate) use storage::durable::{Announcer, Durable};
 pub(crate) use storage::identity::Identity;
 pub(crate) use storage::recovery::{Machinery, Machines};
 pub(crate) use storage::uptime::Uptime;
-pub(crate) use turn::Core;
+pub(crate) use event_loop::Core;
 pub(crate) use wiring::Wiring;

@@ -4,7 +4,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | `lines` | Joins lines into entries, handling comments and continuation |
-//! | `words` | Splits an entry into keywords and values |
+//! | `keywords` | Splits an entry into keywords and values |
 //! | `table` | Parses keywords into control data and rules, and collects all errors |
 //! | `pattern` | Matches dead letters against a rule's patterns |
 //! | `rule` | The action that a rule takes |
@@ -19,7 +19,7 @@ mod lines;
 mod pattern;
 mod rule;
 mod table;
-mod words;
+mod keywords;
 
 #[cfg(test)]
 mod tests;

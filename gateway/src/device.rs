@@ -1,12 +1,12 @@
 //! The device listeners: the native protocol (`connection`), MQTT and HTTP. Each connection has a task that
 //! moves bytes between its socket and its protocol implementation. All protocols reach the core through
-//! `attachment` and `puts`.
+//! `core_connection` and `puts`.
 
-mod attachment;
+mod core_connection;
 mod bucket;
 mod connection;
 mod http;
-mod lobby;
+mod pending_logins;
 mod metadata;
 mod mover;
 mod mqtt;

@@ -51,7 +51,7 @@ mod standby;
 mod supervisor;
 mod system;
 mod users;
-mod words;
+mod command_line;
 
 use std::process::ExitCode;
 use std::sync::Arc;

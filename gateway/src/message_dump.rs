@@ -5,7 +5,7 @@ pub(crate) mod chain;
 pub(crate) mod dump;
 pub(crate) mod json;
 mod pcf;
-mod shown;
+mod field;
 mod structures;
 pub(crate) mod text;
 
@@ -16,7 +16,7 @@ use mq_client::Got;
 use mq_wire::{Ccsid, Converter, Described, EbcdicNewline, FormatName, Mqmd};
 
 use self::chain::Parts;
-use self::shown::Shown;
+use self::field::Shown;
 
 /// A message decoded for display.
 pub(crate) struct Message<'a> {

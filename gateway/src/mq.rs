@@ -9,14 +9,14 @@
 //! | `convert` | converts protocol requests to queue manager calls, and results to replies |
 //! | `deliver` | completes a reply: waits for durability, reads and converts the message |
 //! | `exits` | the channel's exits |
-//! | `works` | slow operations that run concurrently with the event loop |
+//! | `pending` | slow operations that run concurrently with the event loop |
 
 mod conversation;
 mod convert;
 mod deliver;
 mod exits;
 mod socket;
-mod works;
+mod pending;
 
 use std::time::Duration;
 

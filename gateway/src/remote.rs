@@ -2,7 +2,7 @@
 
 mod backoff;
 mod endpoint;
-mod letters;
+mod dead_letters;
 mod link;
 mod reasons;
 mod settings;
@@ -11,7 +11,7 @@ mod unit_limit;
 
 pub(crate) use backoff::Backoff;
 pub(crate) use endpoint::{Endpoint, certificate_files};
-pub(crate) use letters::{Letters, Refusal, qmgr_now};
+pub(crate) use dead_letters::{Letters, Refusal, qmgr_now};
 pub(crate) use link::{Failed, Link, is_shutdown, supports_properties};
 pub(crate) use reasons::is_temporary;
 pub(crate) use settings::RemoteSettings;

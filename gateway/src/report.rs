@@ -10,7 +10,7 @@ mod operation;
 pub(crate) mod problem;
 mod registry;
 mod store;
-mod watch;
+mod messages;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -35,11 +35,11 @@ pub(crate) use registry::long_name_warning;
 pub use registry::{ClassReport, DeviceIdentity, DeviceToken, Intake, RemoveMode};
 pub(crate) use store::RECORD_KINDS;
 pub use store::{BackupReport, BackupRequest, HistogramReport, SegmentReport, StoreReport};
-pub use watch::{
+pub use messages::{
     DeviceDiagnosis, DeviceOrder, DeviceQuery, MessageContent, MessageQuery, MessageReport, Page, TraceEvent,
     TraceReport,
 };
-pub(crate) use watch::{FullTrace, NEVER_SEEN};
+pub(crate) use messages::{FullTrace, NEVER_SEEN};
 
 /// The state of the service, as shown by `status`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]

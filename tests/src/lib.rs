@@ -9,7 +9,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "helpers of tests fail loudly")]
 
 pub mod console;
-pub mod cuts;
+pub mod fault_proxy;
 pub mod delay;
 pub mod device;
 pub mod disk;
@@ -22,7 +22,7 @@ pub mod ledger;
 pub mod linked;
 pub mod mq;
 pub mod mqtt;
-pub mod ordeal;
+pub mod fleet_stress;
 pub mod pcap;
 pub mod peers;
 pub mod ping;

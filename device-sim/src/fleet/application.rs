@@ -8,7 +8,7 @@ use mq_wire::{MsgType, QMgrName};
 use mqe::{DeviceMessage, Uid};
 use mqe_device::{Content, NewPut, Received, text_message};
 
-use super::books::Event;
+use super::run_state::Event;
 use super::client::Client;
 use super::inject::Injector;
 use super::ledger::Sighting;

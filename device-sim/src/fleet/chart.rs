@@ -5,7 +5,7 @@ use plotters::coord::Shift;
 use plotters::coord::ranged1d::{AsRangedCoord, ValueFormatter};
 use plotters::prelude::*;
 
-use super::books::{Sample, WaySample};
+use super::run_state::{Sample, WaySample};
 use super::payload::Way;
 use super::report::Report;
 

@@ -10,7 +10,7 @@ use mq_client::{ClientError, Connection};
 use mq_wire::{GetOptions, Mqgmo, Mqmd, Mqod, OpenOptions, Selector};
 use tokio::time;
 
-use super::books::Work;
+use super::run_state::Work;
 use super::ledger::Sighting;
 use super::payload::Way;
 use super::shared::Shared;

@@ -10,7 +10,7 @@ use anyhow::Context;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::books::Books;
+use super::run_state::Books;
 
 /// The journal's first line, which identifies the run.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -56,7 +56,7 @@ impl Journal {
         if is_new {
             journal.append(&head)?;
         } else {
-            let resumed = super::books::Event::Resumed;
+            let resumed = super::run_state::Event::Resumed;
             journal.append(&resumed)?;
             books.apply(resumed);
         }
@@ -99,7 +99,7 @@ fn read(file: &File) -> anyhow::Result<Option<(Head, Books)>> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::books::Event;
+    use super::super::run_state::Event;
     use super::super::payload::{Stream, Way};
     use super::*;
 

@@ -11,7 +11,7 @@ use mq_wire::{
 };
 use tokio::time;
 
-use super::books::Work;
+use super::run_state::Work;
 use super::payload::{Id, Stream, Way};
 use super::shared::Shared;
 use super::units::{Failed, Open, Units};

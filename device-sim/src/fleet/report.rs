@@ -9,7 +9,7 @@ use hdrhistogram::Histogram;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::books::Sample;
+use super::run_state::Sample;
 use super::inject;
 use super::ledger::{Account, Findings};
 use super::options::FleetOptions;

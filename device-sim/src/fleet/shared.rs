@@ -14,14 +14,14 @@ use rumqttc::v5::mqttbytes::QoS;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::books::{Books, Event, histogram};
+use super::run_state::{Books, Event, histogram};
 use super::disk::Disk;
 use super::journal::{Head, Journal};
 use super::options::FleetOptions;
 use super::pattern::Pace;
 use super::payload::{Id, Label, Way};
 use super::protocols::{FleetProtocols, Speech};
-use super::room::Room;
+use super::queue_capacity::Room;
 use super::tls::FleetTls;
 use crate::proxy::{Cut, Fault, Proxy, Struck};
 

@@ -14,7 +14,7 @@ use mq_wire::{
 };
 use tokio::time::{self, Instant};
 
-use super::books::{Event, Work};
+use super::run_state::{Event, Work};
 use super::shared::Shared;
 
 /// The delay between attempts to connect, or to check whether an in-doubt unit of work has finished.

@@ -9,7 +9,7 @@ use mq_wire::QMgrName;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Interval, MissedTickBehavior};
 
-use super::seats::{Call, Seats, Watch};
+use super::exit_set::{Call, Seats, Watch};
 use super::{ChannelContext, EndedByExit, ExitPoint, NamedExit};
 use crate::chain::locked;
 use crate::{ExitError, Registry};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use mq_wire::{QMgrName, Reason};
 
-use super::seats::Seats;
+use super::exit_set::Seats;
 use super::{ChannelContext, ChannelExit, ChannelExits, EndedByExit, ExitPoint, NamedExit};
 use crate::{
     Direction, ExitConfig, ExitContext, ExitError, ExitMessage, ExitResponse, InitContext, Origin,

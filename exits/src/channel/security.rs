@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use mq_wire::UserId;
 
-use super::seats::Seats;
+use super::exit_set::Seats;
 use super::{ChannelContext, ChannelExit, ChannelExits, EndedByExit};
 use crate::ExitError;
 

@@ -4,7 +4,7 @@
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 
-use super::seats::Seats;
+use super::exit_set::Seats;
 use super::{ChannelContext, ChannelExit, ChannelExits, EndedByExit, ExitPoint};
 use crate::ExitError;
 

@@ -8,7 +8,7 @@ use mq_wire::{ChannelName, QMgrName};
 use mqsc::Name;
 use qmgr::{DoubtReport, PingPlan};
 
-use super::{ChannelServer, calling};
+use super::{ChannelServer, outbound};
 use crate::core::{ChannelCommand, Command, Lane};
 use crate::report::RequestError;
 
@@ -58,7 +58,7 @@ async fn partner_says(
     plan: &PingPlan,
     doubt: &DoubtReport,
 ) -> Result<bool, String> {
-    let asked = calling::ask(server, channel, &plan.attributes, doubt.batch).await;
+    let asked = outbound::ask(server, channel, &plan.attributes, doubt.batch).await;
     let (partner, committed): (QMgrName, bool) = asked.map_err(|error| error.to_string())?;
     if partner == doubt.partner {
         return Ok(committed);

@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use tokio_util::task::TaskTracker;
 use tracing::Instrument;
 
-use super::{ChannelServer, calling};
+use super::{ChannelServer, outbound};
 use crate::core::{ChannelCommand, Command, Lane, MqscResult, ToChannels};
 
 /// Starts and stops channels.
@@ -53,7 +53,7 @@ impl Starter {
         match request {
             ToChannels::Request(ChannelRequest::Start { run, kind, name, attributes }) => {
                 let span = tracing::info_span!("channel", %name);
-                self.tracker.spawn(calling::start(server, run, kind, name, attributes).instrument(span));
+                self.tracker.spawn(outbound::start(server, run, kind, name, attributes).instrument(span));
             }
             ToChannels::Request(ChannelRequest::Stop { run, at_once }) => server.at_work.stop(run, at_once),
             ToChannels::Request(ChannelRequest::HangUp { channel, address }) => {
@@ -61,7 +61,7 @@ impl Starter {
             }
             ToChannels::Ping { name, plan, bytes, answer, result } => {
                 self.tracker.spawn(async move {
-                    let pinged = calling::ping(&server, name.channel(), &plan.attributes, bytes).await;
+                    let pinged = outbound::ping(&server, name.channel(), &plan.attributes, bytes).await;
                     let result = match pinged {
                         Ok(()) => result,
                         Err(error) => {

@@ -14,7 +14,7 @@ use store::mirror::{self, Copied, Head, Mirror, ReplicaError, State};
 use store::tools;
 
 use super::destructive::{self, ConfirmArgs, DryRun};
-use super::place::Place;
+use super::location::Place;
 use super::table::bytes;
 use super::{PROGRAM, owner};
 use crate::audit::{Audit, Entry, Who};

@@ -19,7 +19,7 @@ use ureq::Agent;
 use ureq::unversioned::resolver::DefaultResolver;
 
 use self::transport::{AdminTls, Link};
-use super::place::Place;
+use super::location::Place;
 use crate::admin::{
     API, MQ_UPGRADE, OPERATOR_HEADER, Problem, TOKEN_FILE, connect_to_socket, read_endpoints, read_token,
 };

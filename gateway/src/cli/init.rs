@@ -12,7 +12,7 @@ use anyhow::Context;
 use clap::Args;
 
 use super::owner;
-use super::place::Place;
+use super::location::Place;
 use crate::settings::{ANNOTATED, DEFAULT_FILE};
 
 /// The file name and contents of the example script.

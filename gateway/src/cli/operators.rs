@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::destructive::{self, DryRun};
-use super::place::Place;
+use super::location::Place;
 use super::table::table;
 use super::users::check_word;
 use crate::admin::{Operators, Role};

@@ -17,7 +17,7 @@ use serde::Serialize;
 
 use self::trace::Trace;
 use super::init::ibm_mq::Script;
-use super::place::Place;
+use super::location::Place;
 use crate::remote::RemoteSettings;
 use crate::settings::{Config, SourceSection};
 

@@ -8,7 +8,7 @@ use clap::Args;
 use mqe_exits::Registry;
 
 use super::PROGRAM;
-use super::place::Place;
+use super::location::Place;
 use crate::service::{self, Invocation};
 use crate::settings::{Config, LogFormat, Overrides, QueueManager, Section};
 use crate::{telemetry, users};

@@ -21,7 +21,7 @@ use store::tools;
 use progress::shown;
 
 use super::http::ServiceArgs;
-use super::place::Place;
+use super::location::Place;
 use super::{Said, owner};
 use crate::audit::replay::History;
 use crate::cli::response::parse;

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::destructive::{self, DryRun};
 use super::password::password_of;
-use super::place::Place;
+use super::location::Place;
 use super::table::table;
 use crate::audit::{Audit, Entry, Who};
 use crate::users::{self, User, UserTable};

@@ -18,7 +18,7 @@ use store::{Id, Position};
 use tokio::sync::oneshot;
 
 use super::command::{LockedBody, MqscResult};
-use super::turn::{Core, Turn, reply};
+use super::event_loop::{Core, Turn, reply};
 use crate::clock;
 use crate::report::{ChannelsReport, StatusReport};
 

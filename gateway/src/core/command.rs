@@ -17,10 +17,10 @@ use tokio::sync::{mpsc, oneshot};
 use super::channels::ChannelCommand;
 use super::command_server::{Exchange, Shown};
 use super::delivery::outbox::OutboxCommand;
-use super::delivery::owed::OwedRecord;
+use super::delivery::reports::OwedRecord;
 use super::delivery::remote::{PreparedOutcome, RemoteBatch, RemoteState};
 use super::storage::bodies::Records;
-use super::storage::cold::ColdDone;
+use super::storage::offload::ColdDone;
 use super::storage::read_first::ReadRecord;
 use crate::report::{Operation, OperationReport, StatusReport};
 
@@ -190,7 +190,7 @@ impl ChannelTerms {
     pub(crate) fn for_admin() -> Self {
         Self {
             attributes: mqsc::Attributes::new(),
-            max_msg_length: super::turn::MAX_MSG_LENGTH,
+            max_msg_length: super::event_loop::MAX_MSG_LENGTH,
             heartbeat_s: 300,
             conversations: 0,
             instances_max: u32::MAX,

@@ -10,7 +10,7 @@ use store::{BodyFile, Commit, Id, Position};
 use tokio::sync::oneshot;
 
 use super::command::{DeadLetter, LockedBody};
-use super::turn::{Core, LockAnswer, Turn, reply};
+use super::event_loop::{Core, LockAnswer, Turn, reply};
 use crate::core::BatchLimits;
 
 /// The result of one step of a DISPLAY.

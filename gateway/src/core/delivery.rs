@@ -2,9 +2,9 @@
 
 pub(super) mod dead_letter;
 pub(super) mod dropped_reports;
-pub(super) mod hand_over;
+pub(super) mod transfer;
 pub(super) mod outbox;
-pub(super) mod owed;
+pub(super) mod reports;
 pub(super) mod redrive;
 pub(super) mod remote;
 pub(super) mod tokens;

@@ -16,7 +16,7 @@ use store::{BodyRef, Commit, Id, Record, UnitId};
 
 use super::command::{Command, DeadLetter, DeviceLogin, DevicePut, DevicePutBody, PutTerms, RejectedMessage};
 use super::lanes::Lane;
-use super::turn::{Core, Turn};
+use super::event_loop::{Core, Turn};
 use crate::settings::QueueAddress;
 
 /// The property with the authenticated id of the device that put a message.

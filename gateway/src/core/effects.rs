@@ -12,7 +12,7 @@ use store::Batch;
 use super::channels::ToChannels;
 use super::command::{MqReply, ToDevice, ToMq};
 use super::storage::bodies::Records;
-use super::turn::{Core, Turn};
+use super::event_loop::{Core, Turn};
 use crate::audit::{Audit, Entry, Who};
 
 impl Core {

@@ -17,9 +17,9 @@ use tokio_util::sync::CancellationToken;
 use super::command::{ChannelTerms, Command, Query};
 use super::delivery::outbox::OutboxCommand;
 use super::lanes::{Lane, LaneSender, Stopped};
-use super::newest;
+use super::watch;
 use super::storage::durable::{Durable, NotDurable};
-use super::turn::{Core, reply};
+use super::event_loop::{Core, reply};
 use crate::audit::Audit;
 use crate::report::{Problem, RequestError};
 
@@ -32,7 +32,7 @@ pub(crate) struct Generation {
     pub(super) ended: CancellationToken,
     /// The body files. Their names include the store's start number, so they belong to one generation.
     pub(super) body_files: BodyFiles,
-    pub(super) room: newest::Receiver<Room>,
+    pub(super) room: watch::Receiver<Room>,
     pub(super) services: bool,
     pub(super) audit: Audit,
     pub(super) lease: Option<Arc<Lease>>,
@@ -42,7 +42,7 @@ pub(crate) struct Generation {
 /// [`CoreHandle::connection`].
 #[derive(Debug)]
 pub(crate) struct CoreHandle {
-    generations: newest::Receiver<Arc<Generation>>,
+    generations: watch::Receiver<Arc<Generation>>,
     generation: Arc<Generation>,
     lanes: LaneSender<Command>,
     conn: ConnId,
@@ -50,7 +50,7 @@ pub(crate) struct CoreHandle {
 }
 
 impl CoreHandle {
-    pub(super) fn new(generations: newest::Receiver<Arc<Generation>>) -> Self {
+    pub(super) fn new(generations: watch::Receiver<Arc<Generation>>) -> Self {
         let generation = Arc::clone(&generations.look());
         let lanes = generation.lanes.for_connection();
         Self { generations, generation, lanes, conn: ConnId(0), conns: Arc::new(AtomicU64::new(1)) }

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use super::command::Command;
 use super::lanes::Lane;
 use super::storage::bodies::Bodies;
-use super::turn::{Core, Turn, reply};
+use super::event_loop::{Core, Turn, reply};
 use crate::system;
 
 /// A command from an MQ client connection, or from a selector scan for one.

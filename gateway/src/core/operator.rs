@@ -8,4 +8,4 @@ mod near_miss;
 pub(super) mod operate;
 mod predict;
 pub(super) mod status;
-pub(super) mod walk;
+pub(super) mod scan;

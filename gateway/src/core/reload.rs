@@ -8,7 +8,7 @@ use mqe::area::{Classes, FleetRules, OnboardError, Role};
 use store::Room;
 
 use super::storage::recovery::Machinery;
-use super::turn::{Core, Turn};
+use super::event_loop::{Core, Turn};
 use crate::core::DeviceRights;
 use crate::report::RemoveMode;
 

@@ -1,7 +1,7 @@
 //! The core's use of the store: bodies, durability, free space, recovery and identity.
 
 pub(super) mod bodies;
-pub(super) mod cold;
+pub(super) mod offload;
 pub(super) mod downtime;
 pub(super) mod durable;
 pub(super) mod enrolment_times;

@@ -1,7 +1,7 @@
 //! Tests of the core without a runtime: commands in, state and effects out. They cover steps that must be
 //! atomic across several state machines, each of which also has its own tests.
 
-mod cold;
+mod offload;
 pub(crate) mod faulty;
 mod outbox;
 pub(crate) mod read_first;
@@ -33,7 +33,7 @@ use super::delivery::outbox::OutboxBell;
 use super::storage::bodies::Bodies;
 use super::storage::durable::Announcer;
 use super::storage::recovery::{Machinery, Machines, Made};
-use super::turn::{Core, Turn};
+use super::event_loop::{Core, Turn};
 use super::wiring::Wiring;
 use crate::clock::Moment;
 use crate::core::BatchLimits;
@@ -381,7 +381,7 @@ fn arrival_and_expiry_at_a_device_are_reported_to_the_sender() {
     let record = harness.core.store().body(id, place).read();
     let mut turn = harness.core.begin();
     turn.now = later;
-    harness.core.pay(super::delivery::owed::OwedRecord::new(id, device, owed, record), &mut turn);
+    harness.core.pay(super::delivery::reports::OwedRecord::new(id, device, owed, record), &mut turn);
     harness.core.submit(turn);
     let report = harness.get("DEV.QUEUE.1").unwrap();
     assert_eq!((feedback(&report), &report.body[..]), (mq_wire::Feedback::EXPIRATION, &b"short"[..]));

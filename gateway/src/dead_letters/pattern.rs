@@ -4,7 +4,7 @@
 use mq_wire::{ApplType, Feedback, MsgType, Persistence, Reason};
 
 use super::rule::Letter;
-use super::words::{Value, Word};
+use super::keywords::{Value, Word};
 
 /// The largest number that a pattern may contain.
 const NUMBER_MAX: i32 = 999_999_999;

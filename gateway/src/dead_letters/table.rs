@@ -8,7 +8,7 @@ use mq_wire::{QMgrName, QName};
 use super::lines::{Place, entries};
 use super::pattern::{Field, Pattern, text_allowed};
 use super::rule::{Action, Rule, Target};
-use super::words::{Mistake, Value, Word, words};
+use super::keywords::{Mistake, Value, Word, words};
 use crate::settings::suggestion;
 
 const NUMBER_MAX: u32 = 999_999_999;

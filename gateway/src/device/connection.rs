@@ -13,10 +13,10 @@ use mqe::parts::Uploader;
 use mqe::{ConnId, DeviceName, RequestId, Uid};
 use tracing::Instrument;
 
-use super::attachment::{
+use super::core_connection::{
     Attachment, Failure, GATHER_BYTES_MAX, Origin, Outlet, Refusal, WAITING_BYTES_MAX, Work, worked,
 };
-use super::lobby::Waiter;
+use super::pending_logins::Waiter;
 use super::peer_link::Link;
 use super::puts::{self, Submission};
 use super::{DeviceServer, mover, secure};

@@ -20,7 +20,7 @@ use tracing::Instrument;
 
 pub(super) use routes::router;
 
-use super::attachment::Origin;
+use super::core_connection::Origin;
 use super::{DeviceServer, secure};
 use crate::core::{Command, HostedCommand, Lane};
 use crate::net::{Accepted, Receipt};

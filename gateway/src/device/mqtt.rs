@@ -1,15 +1,15 @@
 //! MQTT 3.1.1 and 5 for devices, over TCP, TLS and WebSocket (mqtt.md).
 //!
 //! This file opens and closes a connection, and `session` runs it. `inbound` handles the device's
-//! publications, and `flights` tracks deliveries to it. `topics` and `publish` map both to MQ. `wire` reads
+//! publications, and `in_flight` tracks deliveries to it. `topics` and `publish` map both to MQ. `wire` reads
 //! and writes packets.
 
-mod flights;
+mod in_flight;
 mod inbound;
 mod publish;
 mod reason;
 mod session;
-mod succession;
+mod takeover;
 mod topics;
 mod websocket;
 mod wills;
@@ -30,11 +30,11 @@ use mqe::{ConnId, DeviceId};
 use rmqtt_codec::v5::{Connect, ConnectAck, Packet};
 use tracing::Instrument;
 
-pub(super) use succession::Succession;
+pub(super) use takeover::Succession;
 pub(super) use wills::put_wills;
 
-use super::attachment::{Attachment, Failure, Origin, Outlet};
-use super::lobby::Waiter;
+use super::core_connection::{Attachment, Failure, Origin, Outlet};
+use super::pending_logins::Waiter;
 use super::{DeviceServer, secure};
 use crate::core::{Command, CoreHandle, HostedCommand, Lane};
 use crate::net::{Accepted, Pipe, PipeIo};

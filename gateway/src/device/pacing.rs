@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use mqe::RequestId;
 use mqe::frame::Frame;
 
-use super::attachment::Attachment;
+use super::core_connection::Attachment;
 use crate::clock;
 use crate::core::{Share, Stopped, ToDevice};
 

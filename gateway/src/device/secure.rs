@@ -9,8 +9,8 @@ use mqe::{ConnId, DeviceId, DeviceName};
 use mqe_tls::{Acceptor, Certificate, TlsError};
 
 use super::DeviceServer;
-use super::attachment::Origin;
-use super::lobby::Waiter;
+use super::core_connection::Origin;
+use super::pending_logins::Waiter;
 use crate::net::{Accepted, Pipe};
 use crate::settings::CertificateName;
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::bucket::Bucket;
-use super::lobby::Lobby;
+use super::pending_logins::Lobby;
 use super::mqtt::Succession;
 use crate::net::{DESCRIPTORS, Use};
 use crate::settings::Limits;

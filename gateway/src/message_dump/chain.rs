@@ -6,7 +6,7 @@ use mq_wire::{
 };
 
 use super::pcf;
-use super::shown::Shown;
+use super::field::Shown;
 use super::structures;
 
 /// The maximum number of headers to decode. Anything after them is treated as data.

@@ -10,7 +10,7 @@ use serde_json::{Map, Value as Json, json};
 use super::Message;
 use super::chain::{FolderShown, Header, PropertyShown};
 use super::dump::characters;
-use super::shown::{Shown, Value};
+use super::field::{Shown, Value};
 
 /// The number of bytes encoded at a time. It is a multiple of three, so that Base64 needs no padding between
 /// chunks.

@@ -6,7 +6,7 @@ use mq_wire::pcf::{Header, Message, Parameter, ParameterId, ParameterValue, PcfE
 use mq_wire::{ApplType, Coding, Reason};
 use mqsc::{Attribute, ObjectKind, rows};
 
-use super::shown::{Shown, Value};
+use super::field::{Shown, Value};
 
 /// Decodes a PCF message into its header fields followed by its parameters.
 pub(super) fn message(coding: Coding, data: &[u8]) -> Result<Vec<Shown>, PcfError> {

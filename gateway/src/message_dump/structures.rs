@@ -4,7 +4,7 @@ use mq_wire::{
     Chars, DecodeError, DecodeErrorKind, Described, Mqdlh, Mqmd, Mqmde, Mqrfh2, Mqtm, Mqxqh, Reader,
 };
 
-use super::shown::Shown;
+use super::field::Shown;
 
 pub(super) fn md(md: &Mqmd) -> Vec<Shown> {
     let mut fields = vec![

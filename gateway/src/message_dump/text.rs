@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use super::Message;
 use super::chain::{FolderShown, Header, PropertyShown};
 use super::dump;
-use super::shown::{Shown, Value};
+use super::field::{Shown, Value};
 
 /// The width of the field name column.
 const NAMES_WIDTH: usize = 17;

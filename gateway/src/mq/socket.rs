@@ -26,7 +26,7 @@ use super::conversation::Conversation;
 use super::convert::{self, Kept, Pending};
 use super::deliver::{Delivered, deliver};
 use super::exits::SocketExits;
-use super::works::Works;
+use super::pending::Works;
 use crate::channels::instances::Instance;
 use crate::channels::{self, ChannelServer};
 use crate::clock;

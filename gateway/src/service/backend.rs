@@ -16,8 +16,8 @@ use super::health::Health;
 use super::listeners::OpenListeners;
 use super::node::NodeState;
 use super::reload::Reloader;
-use super::route::Ways;
-use super::{commands, operate, startup, trigger, watch};
+use super::dry_run::Ways;
+use super::{execute, operations, startup, trigger, messages};
 use crate::admin::{AdminBackend, BackupError, Operators, Problem, last_backup};
 use crate::audit::{Audit, Who};
 use crate::clock;
@@ -187,11 +187,11 @@ impl AdminBackend for Backend {
     }
 
     async fn devices(&self, query: DeviceQuery) -> Result<Page<DeviceReport>, Problem> {
-        watch::devices(&self.core, query).await
+        messages::devices(&self.core, query).await
     }
 
     async fn device(&self, name: &str) -> Result<DeviceDiagnosis, Problem> {
-        let mut diagnosis = watch::device(&self.core, name).await?;
+        let mut diagnosis = messages::device(&self.core, name).await?;
         for SourceReport { name, kind, state, reason, .. } in self.sources.reports() {
             if let Some(reason) = reason.filter(|_| kind != "outbox") {
                 diagnosis.why.push(format!("source {name} is {state} ({reason}): see `sources list`"));
@@ -201,15 +201,15 @@ impl AdminBackend for Backend {
     }
 
     async fn messages(&self, device: &str, query: MessageQuery) -> Result<Page<MessageReport>, Problem> {
-        watch::messages(&self.core, Holder::Device(watch::device_name(device)?), query).await
+        messages::messages(&self.core, Holder::Device(messages::device_name(device)?), query).await
     }
 
     async fn message(&self, device: &str, id: &str) -> Result<MessageContent, Problem> {
-        watch::message(&self.core, Holder::Device(watch::device_name(device)?), id).await
+        messages::message(&self.core, Holder::Device(messages::device_name(device)?), id).await
     }
 
     async fn trace_with_totals(&self, id: &str) -> Result<(TraceReport, BTreeMap<String, u64>), Problem> {
-        watch::trace(&self.core, id).await
+        messages::trace(&self.core, id).await
     }
 
     async fn try_sources(&self) -> Result<Vec<SourceReport>, Problem> {
@@ -241,16 +241,16 @@ impl AdminBackend for Backend {
     }
 
     async fn try_mqsc(&self, request: &MqscRequest, who: Who) -> Result<MqscAnswer, Problem> {
-        Ok(commands::run(&self.core.connection(), &self.reloader.certificates, request, who).await?)
+        Ok(execute::run(&self.core.connection(), &self.reloader.certificates, request, who).await?)
     }
 
     async fn try_definitions(&self, kind: &str, name: &str) -> Result<String, Problem> {
         let (kinds, pattern) = crate::report::definition_filter(kind, name)?;
-        Ok(commands::definitions(&self.core.connection(), kinds, pattern).await?)
+        Ok(execute::definitions(&self.core.connection(), kinds, pattern).await?)
     }
 
     async fn try_operate(&self, operation: Operation) -> Result<OperationReport, Problem> {
-        Ok(operate::operate(self, operation).await?)
+        Ok(operations::operate(self, operation).await?)
     }
 
     // The trait requires the following methods, which discard the kind of error. The listener does not call

@@ -26,7 +26,7 @@ use store::{BodyFile, Id};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::commands::{self, Steps};
+use super::execute::{self, Steps};
 use crate::audit::Who;
 use crate::clock;
 use crate::core::{
@@ -151,7 +151,7 @@ impl CommandServer {
         mut answers: Answers,
     ) -> Result<(), Stopped> {
         let core = replies.core;
-        let remark = commands::remark(core, &command);
+        let remark = execute::remark(core, &command);
         let user = replies.request.md.user_identifier;
         tracing::debug!(%user, %command, "command message received");
         let outcome = if let MqscCommand::Display(display) = command {
@@ -164,7 +164,7 @@ impl CommandServer {
             }
             steps.outcome()
         } else {
-            commands::execute(
+            execute::execute(
                 core,
                 &self.certificates,
                 command,

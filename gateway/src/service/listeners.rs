@@ -7,7 +7,7 @@ use anyhow::Context;
 use tokio::net::TcpListener;
 
 use super::backend::Backend;
-use super::{Service, Sockets, queries};
+use super::{Service, Sockets, routes};
 use crate::admin::{self, Access, AdminBackend, AdminBounds, AdminSocket};
 use crate::mq::MqServer;
 use crate::net::{self, DESCRIPTORS};
@@ -99,7 +99,7 @@ impl Service {
         let (operators, tls) = (Some(directory.clone()), self.certificates.admin.clone());
         let access = Access { token, operators, tls, socket: socket.ok(), console: config.admin.console };
         let serve =
-            admin::serve_with(listener, access, (backend, queries::routes), bounds, self.last.clone());
+            admin::serve_with(listener, access, (backend, routes::routes), bounds, self.last.clone());
         self.tasks.spawn("admin listener", serve);
         Ok(())
     }

@@ -4,7 +4,7 @@
 //! Each term as the active node has its own runtime. Shutting that runtime down ends every task and
 //! connection of the term.
 
-mod chores;
+mod maintenance;
 mod state;
 mod watcher;
 
@@ -56,7 +56,7 @@ pub(super) fn run(config: Config, invocation: Invocation, check: Check) -> anyho
     let mut watcher = Watcher::new(Arc::clone(&state))?;
     state.check(&state.config())?;
     let sockets = Arc::new(KeptSockets::bind(&state.config())?);
-    let _chores = chores::start(Arc::clone(&state))?;
+    let _chores = maintenance::start(Arc::clone(&state))?;
     let watched = Arc::clone(&state);
     runtime.spawn(systemd::feed_watchdog_unless(move || watched.is_serving()));
     loop {

@@ -12,8 +12,8 @@ use store::{Journal, OpenOptions, Recovered, StoreError};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
-use super::route::Ways;
-use super::{Parts, close, commands, start_chain, start_core};
+use super::dry_run::Ways;
+use super::{Parts, close, execute, start_chain, start_core};
 use crate::audit::Who;
 use crate::core::{Command, Core, Lane, Stopped};
 use crate::report::{MqscAnswer, MqscRequest, RequestError, RouteReport};
@@ -68,12 +68,12 @@ impl Offline {
 
     /// Executes an MQSC command. Blocks.
     pub(crate) fn mqsc(&self, request: &MqscRequest) -> Result<MqscAnswer, RequestError> {
-        self.runtime.block_on(commands::run(&self.parts.core, &Arc::default(), request, Who::this_process()))
+        self.runtime.block_on(execute::run(&self.parts.core, &Arc::default(), request, Who::this_process()))
     }
 
     /// Exports the matching object definitions as MQSC commands. Blocks.
     pub(crate) fn definitions(&self, kinds: Kinds, pattern: Pattern) -> Result<String, Stopped> {
-        self.runtime.block_on(commands::definitions(&self.parts.core, kinds, pattern))
+        self.runtime.block_on(execute::definitions(&self.parts.core, kinds, pattern))
     }
 
     /// Returns how a message would be routed with the configured exits. Blocks.

@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::core::ConnectionCount;
-use crate::words::words;
+use crate::command_line::words;
 
 /// How long a program has to exit before it is killed.
 const ENDS_WITHIN: Duration = Duration::from_secs(10);

@@ -10,7 +10,7 @@ use mqe::area::{Classes, TokenDigest};
 use mqe_exits::{Chain, Registry};
 use tokio::sync::{Mutex, Notify};
 
-use super::machinery::FromConfig;
+use super::state_factory::FromConfig;
 use super::start_chain;
 use crate::audit::{Entry, Who};
 use crate::core::{Command, CoreHandle, DeviceRights, Lane, Reconfiguration};

@@ -9,7 +9,7 @@ use mq_wire::QMgrName;
 use mqsc::{Command as MqscCommand, Located, Outcome, Refusal, Script, SyntaxError};
 use user_input::{Capped, Kind};
 
-use super::commands;
+use super::execute;
 use crate::core::{Command, CoreHandle, Lane};
 use crate::settings::QueueManager;
 
@@ -64,7 +64,7 @@ pub(crate) fn read(
             located.number <= COMMANDS_MAX,
             "{name} has more than {COMMANDS_MAX} commands, the limit for a script"
         );
-        if let Some(mistake) = located.command.as_ref().ok().and_then(commands::wrong_exit_data) {
+        if let Some(mistake) = located.command.as_ref().ok().and_then(execute::wrong_exit_data) {
             located.command = Err(vec![SyntaxError { file: script.clone(), place: located.place, mistake }]);
         }
         each(located);
@@ -89,7 +89,7 @@ async fn run(core: &CoreHandle, script: Script, go_on: bool) -> anyhow::Result<(
     while left.peek().is_some() {
         let (lines, outcomes) =
             if let Some((line, command)) = left.next_if(|(_, command)| goes_alone(command)) {
-                (vec![line], vec![commands::apply(core, command, None).await?])
+                (vec![line], vec![execute::apply(core, command, None).await?])
             } else {
                 let together = std::iter::from_fn(|| left.next_if(|(_, command)| !goes_alone(command)));
                 let (lines, commands) = together.take(STEP_COMMANDS_MAX).unzip();

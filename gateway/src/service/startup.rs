@@ -8,7 +8,7 @@ use anyhow::Context;
 use serde_json::json;
 use store::tools::REPLAY_FILE;
 
-use super::watch;
+use super::messages;
 use crate::audit::{Entry, Who, replay};
 use crate::core::{Command, Core, CoreHandle, Lane};
 use crate::system;
@@ -49,7 +49,7 @@ async fn apply_replay(core: &CoreHandle, directory: &Path) -> anyhow::Result<()>
             }
             Err(why) => {
                 let device = replay::device_of(operation);
-                let status = watch::device(core, device).await.map_or_else(|problem| problem.status, |_| 200);
+                let status = messages::device(core, device).await.map_or_else(|problem| problem.status, |_| 200);
                 if !replay::was_unnecessary(operation, status) {
                     tracing::error!(act, device, why, "an operation of `store replay` was not applied");
                     failed.insert(device.to_owned());

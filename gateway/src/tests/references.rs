@@ -5,7 +5,7 @@ use std::fmt::Write;
 use std::path::Path;
 
 use crate::admin::openapi;
-use crate::service::queries;
+use crate::service::routes;
 
 const NOTICE: &str = "<!-- Generated: MQE_UPDATE=1 cargo test -p mqe-gateway --lib references -->";
 
@@ -24,7 +24,7 @@ fn cell(text: &str) -> String {
 
 #[test]
 fn openapi_file_is_current() {
-    check("openapi.json", &format!("{:#}\n", openapi(queries::routes)));
+    check("openapi.json", &format!("{:#}\n", openapi(routes::routes)));
 }
 
 #[test]
@@ -34,7 +34,7 @@ fn admin_api_reference_is_current() {
          [Monitoring](../guide/monitoring.md#the-admin-api) shows how to call the API.\n\n\
          | Route | Token | Purpose |\n|---|---|---|\n"
     );
-    for (path, methods) in openapi(queries::routes)["paths"].as_object().unwrap() {
+    for (path, methods) in openapi(routes::routes)["paths"].as_object().unwrap() {
         for (method, operation) in methods.as_object().unwrap() {
             let token = if operation["security"].is_null() { "required" } else { "" };
             let summary = cell(operation["summary"].as_str().unwrap());

@@ -11,7 +11,7 @@
 //! - `storm`: all devices at once compared with 50 at a time, and how fairly they are served.
 //! - `curve`: the cost of a message with 1,000 to 1,000,000 registered devices.
 //! - `tls`: mutual TLS compared with plain connections and with mosquitto, a handshake storm, and memory.
-//! - `ordeal`, only if named: a stress test with all faults and five kills of the gateway. Writes a report
+//! - `fleet_stress`, only if named: a stress test with all faults and five kills of the gateway. Writes a report
 //!   and a chart.
 //! - `mixed`, only if named: the stress test with native, MQTT and HTTP devices.
 //!
@@ -32,7 +32,7 @@ use integration_tests::rounds::{Rounds, budget};
 use integration_tests::seed::Seed;
 use integration_tests::service::Service;
 use integration_tests::swarm::{self, Lean, PIPELINE, SENDERS};
-use integration_tests::{ordeal, wait};
+use integration_tests::{fleet_stress, wait};
 
 const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
 const PARTS: [&str; 8] = ["brokers", "mqtt", "mixed", "idle", "storm", "curve", "tls", "ordeal"];
@@ -245,12 +245,12 @@ fn registered(count: usize) -> Service {
 fn ordeal(devices: (&str, u64)) {
     let (seed, results) = (Seed::new("ordeal"), Path::new(env!("CARGO_TARGET_TMPDIR")));
     let run =
-        ordeal::run(GATEWAY, env!("CARGO_BIN_EXE_device-sim-under-test"), devices, seed.number, results);
+        fleet_stress::run(GATEWAY, env!("CARGO_BIN_EXE_device-sim-under-test"), devices, seed.number, results);
     let lives: Vec<u64> = run.service_kib.iter().map(|kib| kib / 1024).collect();
     println!(
         "{}the service was killed {} times; its most resident memory in each life, MiB: {lives:?}",
         run.table,
-        ordeal::KILLS
+        fleet_stress::KILLS
     );
     println!(
         "the simulator's: {} MiB; fleet.json and fleet.svg are in {}",

@@ -15,7 +15,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a bench stops at the first surprise")]
 
-mod compared;
+mod baseline;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -124,7 +124,7 @@ impl Applications {
 fn main() {
     let part = if std::env::args().any(|arg| arg == "short") { SHORT } else { 1 };
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-    if compared::run_selected(&runtime) {
+    if baseline::run_selected(&runtime) {
         return;
     }
     let mut service = Service::start(GATEWAY);

@@ -56,9 +56,9 @@ mod tests {
     #[test]
     fn only_lower_layers_may_be_used() {
         let problems = |path, text| module_layers(&[File::new(path, text)]).len();
-        assert_eq!(problems("gateway/src/core/turn.rs", "use crate::{clock, core::Lane};"), 0);
-        assert_eq!(problems("gateway/src/core/turn.rs", "use crate::{admin::Problem, source};"), 2);
-        assert_eq!(problems("gateway/src/core/turn.rs", "use super::super::service::Identity;"), 1);
+        assert_eq!(problems("gateway/src/core/event_loop.rs", "use crate::{clock, core::Lane};"), 0);
+        assert_eq!(problems("gateway/src/core/event_loop.rs", "use crate::{admin::Problem, source};"), 2);
+        assert_eq!(problems("gateway/src/core/event_loop.rs", "use super::super::service::Identity;"), 1);
         assert_eq!(problems("gateway/src/core/tests.rs", "use crate::source;"), 0);
         assert_eq!(problems("gateway/src/new.rs", ""), 1);
     }

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use integration_tests::cuts::{Cuts, Fault};
+use integration_tests::fault_proxy::{Cuts, Fault};
 use integration_tests::linked::{Channel, Kind, app, queue_manager};
 use integration_tests::mq::persistent;
 use integration_tests::seed::Seed;

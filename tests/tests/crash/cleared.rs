@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use integration_tests::cuts::Fault;
+use integration_tests::fault_proxy::Fault;
 use integration_tests::mq::persistent;
 use integration_tests::wait;
 use mq_wire::{GetOptions, Mqmd, OpenOptions};

@@ -6,17 +6,17 @@
 
 mod channels;
 mod cleared;
-mod cuts;
+mod disconnects;
 mod dead_letters;
 mod devices;
 mod fleet;
 mod folders;
 mod index;
-mod left_open;
+mod half_open;
 mod moves;
 mod mq;
 mod mqtt;
-mod old_work;
+mod unfinished_unit;
 mod remote;
 mod scale;
 mod stops;

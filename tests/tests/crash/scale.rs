@@ -9,7 +9,7 @@ use integration_tests::process::{self, Process};
 use integration_tests::seed::Seed;
 use integration_tests::service::Service;
 use integration_tests::swarm::{self, Lean};
-use integration_tests::{ordeal, tools, wait};
+use integration_tests::{fleet_stress, tools, wait};
 use serde_json::Value;
 
 use crate::{DEVICE_SIM, GATEWAY};
@@ -20,8 +20,8 @@ const TIME: Duration = Duration::from_secs(240);
 fn acceptance_03_a_fleet_is_exact_through_every_fault_and_five_kills_of_the_service() {
     let (seed, results) = (Seed::new("ordeal"), process::folder());
     let run =
-        ordeal::run(GATEWAY, DEVICE_SIM, ("native", tools::count(500, 100)), seed.number, results.path());
-    assert!(count(&run.report["hardships"]["mq_connections_lost"]) >= ordeal::KILLS, "{}", run.table);
+        fleet_stress::run(GATEWAY, DEVICE_SIM, ("native", tools::count(500, 100)), seed.number, results.path());
+    assert!(count(&run.report["hardships"]["mq_connections_lost"]) >= fleet_stress::KILLS, "{}", run.table);
     let last = run.report["timeline"].as_array().unwrap().last().unwrap();
     for way in ["down", "up"] {
         assert_eq!(
@@ -40,8 +40,8 @@ fn acceptance_03_a_fleet_is_exact_through_every_fault_and_five_kills_of_the_serv
 fn a_mixed_fleet_is_exact_through_every_fault_and_five_kills_of_the_service() {
     let (seed, results) = (Seed::new("mixed ordeal"), process::folder());
     let run =
-        ordeal::run(GATEWAY, DEVICE_SIM, ("mixed", tools::count(1_000, 60)), seed.number, results.path());
-    assert!(count(&run.report["hardships"]["mq_connections_lost"]) >= ordeal::KILLS, "{}", run.table);
+        fleet_stress::run(GATEWAY, DEVICE_SIM, ("mixed", tools::count(1_000, 60)), seed.number, results.path());
+    assert!(count(&run.report["hardships"]["mq_connections_lost"]) >= fleet_stress::KILLS, "{}", run.table);
 }
 
 /// Fairness depends on timing, so it is not asserted here. The `devices` benchmark prints it.

@@ -4,7 +4,7 @@
 //! The batch must be committed as a whole or backed out. MQDISC commits implicitly, so it must never be sent
 //! in an open unit of work (exactly-once.md#sources).
 
-use integration_tests::cuts::{Fault, Held};
+use integration_tests::fault_proxy::{Fault, Held};
 use integration_tests::mq::persistent;
 use integration_tests::{tools, wait};
 

@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
-use integration_tests::cuts::{Cuts, Held};
+use integration_tests::fault_proxy::{Cuts, Held};
 use integration_tests::device::Device;
 use integration_tests::mq::{Mq, persistent};
 use integration_tests::service::Service;

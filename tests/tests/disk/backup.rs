@@ -14,8 +14,8 @@ use integration_tests::traffic::{Devices, Getter, Putter};
 use integration_tests::{tools, wait};
 use serde_json::Value;
 
-use crate::looks::{TIME, assert_clean, command, is_drained};
-use crate::work::Work;
+use crate::checks::{TIME, assert_clean, command, is_drained};
+use crate::workload::Work;
 use crate::{DEVICE_SIM, GATEWAY};
 
 const CONFIG: &str = "[store]\nsegment_bytes = 1048576\n";

@@ -15,7 +15,7 @@ use mq_wire::{GetOptions, OpenOptions};
 use rand::RngExt;
 
 use crate::GATEWAY;
-use crate::looks::{TIME, assert_clean, command, is_drained};
+use crate::checks::{TIME, assert_clean, command, is_drained};
 
 const LONG: usize = 3 << 20;
 const QUEUE: &str = "DEV.QUEUE.1";

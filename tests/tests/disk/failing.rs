@@ -15,8 +15,8 @@ use integration_tests::{tools, wait};
 use rand::RngExt;
 
 use crate::GATEWAY;
-use crate::looks::{TIME, assert_clean, has_problem, is_drained};
-use crate::work::Work;
+use crate::checks::{TIME, assert_clean, has_problem, is_drained};
+use crate::workload::Work;
 
 const CONFIG: &str = "[store]\nsegment_bytes = 8388608\n";
 const LOCAL: &str = "DEV.QUEUE.1";

@@ -16,7 +16,7 @@ use rand::RngExt;
 use serde_json::Value;
 
 use crate::GATEWAY;
-use crate::looks::{TIME, assert_clean, is_drained, is_short};
+use crate::checks::{TIME, assert_clean, is_drained, is_short};
 
 /// Small segments, so that the reserve and the journal fit on the disk.
 const CONFIG: &str = "[store]\nsegment_bytes = 2097152\n";

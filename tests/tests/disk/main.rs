@@ -8,8 +8,8 @@ mod backup;
 mod bodies;
 mod failing;
 mod full;
-mod looks;
-mod work;
+mod checks;
+mod workload;
 
 /// The gateway under test.
 const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");

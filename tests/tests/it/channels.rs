@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use integration_tests::cuts::{Cuts, Fault};
+use integration_tests::fault_proxy::{Cuts, Fault};
 use integration_tests::linked::{Channel, Kind, Pair, app, queue_manager, texts, wait_for_log};
 use integration_tests::mq::{Mq, dead_letter, persistent, reason};
 use integration_tests::process::Process;

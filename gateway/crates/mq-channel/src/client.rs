@@ -21,7 +21,7 @@
 //! clear-text passwords, because FAP 13 and later protect passwords with an unpublished scheme. FAP 14 adds
 //! nothing that a client needs.
 
-mod form;
+mod codec;
 mod state;
 
 use std::collections::VecDeque;
@@ -37,7 +37,7 @@ use crate::link::{Address, Inbound, Message, Outbound};
 use crate::negotiate::Agreed;
 use crate::reply::Reply;
 use crate::request::{Password, Request};
-use form::{Form, PutAnswer};
+use codec::{Form, PutAnswer};
 use state::State;
 
 /// The identity, target and timeouts of a client connection.
@@ -361,7 +361,7 @@ impl ClientConnection {
         answer: PutAnswer,
     ) -> Result<(Form, Message), OwnerError> {
         let room = if self.shared.splits_messages { u32::MAX } else { agreed.segment_bytes_max };
-        form::ask(request, agreed, answer, room, self.shared.outbound.coding())
+        codec::ask(request, agreed, answer, room, self.shared.outbound.coding())
     }
 
     fn close(&mut self) {

@@ -24,7 +24,7 @@ mod characters;
 mod client;
 mod error;
 mod event;
-mod joined;
+mod reassembly;
 mod link;
 pub mod message;
 mod negotiate;

@@ -13,7 +13,7 @@ use mq_wire::{
 };
 
 use crate::error::PeerError;
-use crate::joined::Joined;
+use crate::reassembly::Joined;
 
 /// The maximum segment size in bytes that both ends announce. It applies until a lower one is negotiated.
 pub(crate) const SEGMENT_BYTES_MAX: u32 = 32_766;

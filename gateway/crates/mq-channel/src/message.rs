@@ -39,7 +39,7 @@
 //! | receiver waiting to retry a message | HEARTBEAT without CONFIRM_REQUEST | silence, for as long as HBINT allows |
 //! | sender that will call back | STATUS without a body, with CLOSE_CHANNEL | initial data or nothing, then end of stream |
 
-mod called;
+mod responder;
 mod caller;
 mod error;
 mod receiving;
@@ -53,7 +53,7 @@ use bytes::Bytes;
 pub use mq_wire::LastBatch;
 use mq_wire::{CapFlags1, InitialData, SegmentHeader, SegmentType};
 
-pub use called::{Called, ChannelCall};
+pub use responder::{Called, ChannelCall};
 pub use caller::{Call, Caller, SecurityTurn};
 pub use error::{ChannelEnd, MessageError};
 pub use receiving::{Received, ReceivingEnd, ReceivingEvent};

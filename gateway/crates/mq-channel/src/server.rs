@@ -20,12 +20,12 @@
 
 mod consumers;
 mod conversation;
-mod form;
+mod codec;
 mod heartbeat;
 mod identity;
 mod open;
 mod state;
-mod unanswered;
+mod async_puts;
 mod xa;
 
 use std::collections::VecDeque;
@@ -43,7 +43,7 @@ use crate::request::Request;
 use crate::security;
 use crate::server::open::Goes;
 use crate::server::state::State;
-pub use crate::server::unanswered::UNANSWERED_BYTES_MAX;
+pub use crate::server::async_puts::UNANSWERED_BYTES_MAX;
 
 /// The settings common to all server connections of a queue manager.
 #[derive(Debug, Clone, PartialEq, Eq)]

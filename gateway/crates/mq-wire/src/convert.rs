@@ -9,7 +9,7 @@
 //! The caller must truncate data that exceeds the buffer, and set the completion code. Any reason returned
 //! here is a warning.
 
-mod between;
+mod transcoder;
 mod ims;
 mod layout;
 mod pcf;
@@ -21,7 +21,7 @@ mod tests;
 
 use bytes::Bytes;
 
-use self::between::{Between, Form, ensure};
+use self::transcoder::{Between, Form, ensure};
 use self::layout::{HEADERS, Header, Length, More};
 use self::pcf::Strings;
 use crate::{ByteOrder, Ccsid, EbcdicNewline, Encoding, FormatName, Mqmd, Mqxqh, Reader, Reason};

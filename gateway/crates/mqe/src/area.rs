@@ -11,15 +11,15 @@
 
 mod classes;
 mod clear;
-mod cold;
+mod evict;
 mod counters;
 mod defer;
 mod device;
 mod devices;
 mod expire;
 mod fan_out;
-mod give_up;
-mod hand_out;
+mod poison;
+mod deliver;
 mod history;
 mod hosted;
 mod identity;
@@ -28,22 +28,22 @@ mod intake;
 mod keys;
 mod limits;
 mod login;
-mod moved;
+mod relocate;
 mod moving;
 mod notices;
 mod offload;
 mod onboard;
-mod owed;
+mod pending_reports;
 mod park;
 mod puts;
 mod queue;
 mod recover;
-mod rest;
+mod idle;
 mod retire;
 mod rules;
 mod sessions;
 mod settle;
-mod standing;
+mod access;
 mod times;
 mod usage;
 mod view;
@@ -61,7 +61,7 @@ use crate::{ConnId, DeviceId, DeviceName, RequestId, StoreIdentity, Uid};
 
 pub use classes::{Class, Classes, Policy, WhenFull, matches};
 pub use clear::Cleared;
-pub use cold::{ColdError, ColdWork, cold_entries};
+pub use evict::{ColdError, ColdWork, cold_entries};
 pub use counters::{Counter, Counters, DeferredRefusals};
 pub use device::{number_of as device_of_owner, owner as owner_of};
 pub use history::{Happened, HistorySearch, Sought, Traced};
@@ -72,13 +72,13 @@ pub use moving::{AdoptError, MoveError, MoveView, Role};
 pub use notices::{Notice, NoticeKind};
 pub use offload::{OWNERS, unsettled_owners};
 pub use onboard::OnboardError;
-pub use owed::Owed;
+pub use pending_reports::Owed;
 pub use park::{ParkLimits, ParkedView};
 pub use puts::{PutCheck, PutGone};
 pub use recover::RecoverError;
 pub use retire::Removal;
 pub use rules::FleetRules;
-pub use standing::{Access, Credential, Standing, TOKEN_BYTES_MIN, TokenDigest};
+pub use access::{Access, Credential, Standing, TOKEN_BYTES_MIN, TokenDigest};
 pub use usage::Usage;
 pub use view::{DeviceView, MessageState, MessageView};
 
@@ -257,7 +257,7 @@ pub struct Area {
     retiring: retire::Retiring,
     crowded: limits::Crowded,
     /// The unsuccessful deliveries of each message that has had any.
-    attempts: BTreeMap<(u32, Id), give_up::Attempts>,
+    attempts: BTreeMap<(u32, Id), poison::Attempts>,
     fan_outs: fan_out::FanOuts,
     notices: notices::Notices,
     links: BTreeMap<ConnId, u32>,
@@ -283,12 +283,12 @@ pub struct Area {
     resting: BTreeSet<u32>,
     /// Devices with a purge in progress.
     clearing: BTreeSet<u32>,
-    cold: cold::Cold,
+    cold: evict::Cold,
     /// The offloading state, or `None` until [`Area::start_offloading`] is called.
     offload: Option<offload::Offload>,
     delays: defer::Delays,
     moves: moving::Moves,
-    debts: owed::Debts,
+    debts: pending_reports::Debts,
     /// Puts whose response waits for an outbox entry to complete, by the id of that entry.
     put_waits: BTreeMap<Id, puts::PutWait>,
     parked: park::Parked,

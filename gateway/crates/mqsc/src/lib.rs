@@ -26,7 +26,7 @@ mod script;
 mod secret;
 mod session;
 mod source;
-mod spoken;
+mod command_text;
 mod table;
 mod value;
 mod verb;

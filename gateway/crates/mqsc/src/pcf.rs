@@ -4,7 +4,7 @@
 //! messages.
 //!
 //! Attribute ids come from the attribute table. A command's other parameters are defined in `family`
-//! (commands for one kind of object) and `act` (all other commands). Required parameters must be first and in
+//! (commands for one kind of object) and `action` (all other commands). Required parameters must be first and in
 //! the order that the reference gives. A parameter that does not belong to the command is an error.
 //!
 //! # Responses
@@ -18,8 +18,8 @@
 //!
 //! Responses are numbered from 1, and the last one is flagged as last.
 
-mod act;
-mod answer;
+mod action;
+mod response;
 mod arguments;
 mod dump;
 mod family;
@@ -30,8 +30,8 @@ mod value;
 use mq_wire::pcf::{CommandId, Message, ParameterId, PcfError};
 use mq_wire::{ByteOrder, Reason};
 
-use self::answer::Form;
-pub use self::answer::{Answers, parameters};
+use self::response::Form;
+pub use self::response::{Answers, parameters};
 use self::arguments::Arguments;
 pub use self::dump::{definition_in, inquiry};
 pub use self::family::command_id;
@@ -102,7 +102,7 @@ fn command(message: &Message) -> Result<(Command, Answers), Wrong> {
         Some((family, Act::Copy)) => define(family, true, &mut arguments)?,
         Some((family, Act::Change)) => change(family, &mut arguments)?,
         Some((family, Act::Delete)) => delete(family, &mut arguments)?,
-        None => act::command(id, &mut arguments)?,
+        None => action::command(id, &mut arguments)?,
     };
     arguments.end()?;
     Ok((command, Answers::new(id, form)))

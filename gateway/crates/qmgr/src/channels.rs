@@ -16,7 +16,7 @@
 //! SYSTEM.CHANNEL.SYNCQ exists only for scripts, and is never read.
 
 mod auto_definition;
-mod called;
+mod inbound;
 mod client;
 mod display;
 mod exit_names;
@@ -44,7 +44,7 @@ use crate::monitoring::events::Event;
 use crate::mqi::verb::ConnId;
 
 pub use auto_definition::AutoDefinition;
-pub use called::{CallOutcome, CallRefusal, CalledChannel, PartnerCall};
+pub use inbound::{CallOutcome, CallRefusal, CalledChannel, PartnerCall};
 pub use client::ClientSocket;
 pub use display::ChannelSummary;
 pub use exit_names::ExitNames;

@@ -12,7 +12,7 @@ use crate::authority::{Refused, Rules};
 use crate::channels::Channels;
 use crate::drain::Drained;
 use crate::local::{ChannelView, Holder, OwnUnit, QueueView};
-use crate::monitoring::asked::Asked;
+use crate::monitoring::settings::Asked;
 use crate::monitoring::events::{Event, Qualifier, Subject, Told};
 use crate::monitoring::statistics::{Ending, Statistics};
 use crate::mqi::connection::Connection;

@@ -4,6 +4,6 @@ pub(super) mod context;
 pub(super) mod envelope;
 pub(super) mod headers;
 pub(super) mod order;
-pub(super) mod own;
+pub(super) mod generated;
 pub(super) mod report;
 pub(super) mod segment;

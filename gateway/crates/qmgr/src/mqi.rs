@@ -3,7 +3,7 @@
 pub(super) mod browse;
 pub(super) mod connection;
 pub(super) mod get;
-pub(super) mod hand_out;
+pub(super) mod delivery;
 pub(super) mod inquire;
 pub(super) mod marks;
 pub(super) mod mismatch;

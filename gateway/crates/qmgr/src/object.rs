@@ -44,7 +44,7 @@ use mq_wire::{Chars, ObjectName, QName};
 use mqsc::{Attribute, Attributes, Keyword, Name, ObjectKind, Space, Value};
 
 use crate::error::RecordError;
-use crate::monitoring::asked::own;
+use crate::monitoring::settings::own;
 use crate::trigger::TriggerFacts;
 
 /// How a queue was created.

@@ -6,7 +6,7 @@ pub(super) mod delayed;
 pub(super) mod hash;
 pub(super) mod held;
 pub(super) mod index;
-pub(super) mod moved;
+pub(super) mod compaction;
 pub(super) mod selection;
 pub(super) mod special;
 pub(super) mod sweep;
@@ -19,7 +19,7 @@ use mq_wire::QName;
 use mqsc::ObjectKind;
 use store::{Batch, Commit, Id, OwnerId, Place, Position};
 
-use crate::monitoring::figures::Figures;
+use crate::monitoring::queue_stats::Figures;
 use crate::monitoring::statistics::QueueStatistics;
 use crate::mqi::marks::{Marks, Owner, Who};
 use crate::mqi::verb::Now;

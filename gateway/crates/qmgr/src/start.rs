@@ -15,7 +15,7 @@ use crate::drain::Drained;
 use crate::error::{RecordError, StartError};
 use crate::local::Holder;
 use crate::manager::QueueManager;
-use crate::monitoring::asked::Asked;
+use crate::monitoring::settings::Asked;
 use crate::monitoring::statistics::Statistics;
 use crate::mqi::scan::Scans;
 use crate::mqi::verb::Now;

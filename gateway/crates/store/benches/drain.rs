@@ -17,7 +17,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Instant;
 
-use rig::floor::{FloorFile, Mode};
+use rig::baseline::{FloorFile, Mode};
 use rig::{Args, Core};
 use store::{Id, Position};
 

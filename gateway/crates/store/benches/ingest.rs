@@ -13,7 +13,7 @@ mod rig;
 
 use std::time::{Duration, Instant};
 
-use rig::floor::{FloorFile, Mode};
+use rig::baseline::{FloorFile, Mode};
 use rig::{Args, Core};
 use store::{KeyedChange, Position};
 

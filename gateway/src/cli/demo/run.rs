@@ -7,7 +7,7 @@
 
 mod child;
 mod serve;
-mod sleeper;
+mod offline_device;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -88,10 +88,10 @@ pub(crate) async fn run(options: DemoOptions) -> anyhow::Result<bool> {
 
     say(format!(
         "{} stays offline until the end. Its {} messages are put first.",
-        sleeper::NAME,
-        sleeper::MESSAGES
+        offline_device::NAME,
+        offline_device::MESSAGES
     ));
-    let entries = sleeper::fill(&service).await?;
+    let entries = offline_device::fill(&service).await?;
     say(format!("  Its queue has left memory, and sled holds {entries} entries."));
 
     say(format!(
@@ -140,10 +140,10 @@ pub(crate) async fn run(options: DemoOptions) -> anyhow::Result<bool> {
     ));
 
     let report = fleet.task.await.context("the fleet failed")??;
-    let read = sleeper::drain(&service).await?;
+    let read = offline_device::drain(&service).await?;
     say(format!(
         "{} connects at last. The gateway reads its {read} entries from sled and delivers them.",
-        sleeper::NAME
+        offline_device::NAME
     ));
     let end: StatusReport = service.get("/status".to_owned()).await?;
     service.stop().await?;

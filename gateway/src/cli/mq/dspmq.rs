@@ -9,7 +9,7 @@ use serde_json::json;
 use store::tools;
 
 use crate::admin::{Endpoints, Stage, read_endpoints};
-use crate::cli::place::Place;
+use crate::cli::location::Place;
 use crate::core::Identity;
 use crate::report::Listeners;
 

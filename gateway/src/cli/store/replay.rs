@@ -8,7 +8,7 @@ use super::show::some;
 use crate::audit::replay::{self, Plan};
 use crate::audit::{Audit, Entry, Who};
 use crate::cli::http::{NotDone, ServiceArgs, path_part};
-use crate::cli::place::Place;
+use crate::cli::location::Place;
 use crate::report::Operation;
 
 const AT_STARTUP: &str = "at the next startup, before connections are accepted";

@@ -8,7 +8,7 @@ use store::tools;
 
 use super::generations;
 use crate::audit::replay::History;
-use crate::cli::place::Place;
+use crate::cli::location::Place;
 use crate::clock;
 use crate::core::Identity;
 use crate::report::human;

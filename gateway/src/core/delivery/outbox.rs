@@ -17,7 +17,7 @@ use mqe::{DeviceMessage, DeviceName};
 use store::{BodyRef, Commit, Id, Position, Recovered, UnitId};
 use tokio::sync::{Notify, oneshot};
 
-use crate::core::turn::{Core, Turn, reply};
+use crate::core::event_loop::{Core, Turn, reply};
 
 pub(crate) use undelivered::EndedHere;
 
@@ -248,7 +248,7 @@ impl Core {
     /// Sends the requested batches to the outbox tasks. The store batch must have been submitted.
     pub(in crate::core) fn give_batches(
         &self,
-        batches: Vec<crate::core::turn::OutboxAnswer>,
+        batches: Vec<crate::core::event_loop::OutboxAnswer>,
         needs: Position,
     ) {
         for (answer, number, entries, due) in batches {

@@ -13,7 +13,7 @@ use qmgr::{CallExtras, CallId, ConnId, RouteOutcome, Verb};
 use store::UnitId;
 
 use crate::core::effects::is_unawaited;
-use crate::core::turn::{Core, Turn};
+use crate::core::event_loop::{Core, Turn};
 
 const QUEUE: &str = "SYSTEM.MQE.REDRIVE.QUEUE";
 

@@ -19,9 +19,9 @@ use mqe::area::{Accepted, Area, DeferredRefusals};
 use qmgr::{ReportMessage, report_message};
 use store::{Commit, Position, Prepare, Recovered, UnitId};
 
-use super::hand_over::{Refusal, Went, intake_report};
+use super::transfer::{Refusal, Went, intake_report};
 use crate::core::command::{Delivery, HandOver, HandedOver, RefusedBy, TakenKey};
-use crate::core::turn::{Core, Turn};
+use crate::core::event_loop::{Core, Turn};
 
 const PREFIX: &[u8] = b"gS";
 const VERSION: u8 = 1;

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use super::is_temporary;
 use crate::core::command::DevicePut;
-use crate::core::turn::{Core, Turn, reply};
+use crate::core::event_loop::{Core, Turn, reply};
 
 /// A command for a hosted session. If there is no session, the reply channel is dropped.
 #[derive(Debug)]

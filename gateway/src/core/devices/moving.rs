@@ -10,7 +10,7 @@ use mqe::{ConnId, DeviceName};
 use store::{BodyRef, Id, Place, Position};
 use tokio::sync::oneshot;
 
-use crate::core::turn::{Core, Turn, reply};
+use crate::core::event_loop::{Core, Turn, reply};
 use crate::report::ADOPT;
 
 /// The maximum number of stalled moves that `status` lists.

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::rights::{At, Rules, TopicRules};
 use crate::audit::{Entry, Who};
 use crate::core::command::{DeviceLogin, DevicePutBody};
-use crate::core::turn::{Core, Turn};
+use crate::core::event_loop::{Core, Turn};
 use crate::report::{
     ClassReport, DeviceIdentity, DeviceToken, Intake, Problem, RemoveMode, long_name_warning,
 };

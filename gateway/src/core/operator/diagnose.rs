@@ -7,7 +7,7 @@ use mqe::area::{AreaEffect, Counter, Credential, DeviceView, Protocol, Role};
 use mqe::frame::{ErrorCode, Frame};
 
 use super::status::{device_report, time};
-use crate::core::turn::Core;
+use crate::core::event_loop::Core;
 use crate::report::{DeviceDiagnosis, Problem};
 
 /// The maximum number of names whose last refusal is kept. It is bounded because a client can claim any name.

@@ -3,7 +3,7 @@
 
 use mq_wire::{ChannelName, Chars};
 
-use crate::core::turn::Core;
+use crate::core::event_loop::Core;
 
 /// The channels that `dev_objects` defines.
 pub(crate) const DEVELOPER_CHANNELS: [&str; 2] = ["DEV.APP.SVRCONN", "DEV.ADMIN.SVRCONN"];

@@ -9,8 +9,8 @@ use tokio::sync::oneshot;
 
 use super::diagnose::Refusals;
 use super::listing::Listing;
-use super::walk::Walk;
-use crate::core::turn::{Core, Turn, reply};
+use super::scan::Walk;
+use crate::core::event_loop::{Core, Turn, reply};
 use crate::report::Problem;
 
 /// The maximum time to wait for an offloaded queue to load.

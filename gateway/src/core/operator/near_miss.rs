@@ -2,7 +2,7 @@
 
 use mqsc::{Kinds, Name};
 
-use crate::core::turn::Core;
+use crate::core::event_loop::Core;
 
 impl Core {
     pub(crate) fn object_in_other_case(&self, kinds: Kinds, name: Name) -> Option<Name> {

@@ -6,7 +6,7 @@ use mqe::area::{DeviceView, MoveView, Role};
 use qmgr::RouteOutcome;
 use store::Id;
 
-use crate::core::turn::{Core, Turn};
+use crate::core::event_loop::{Core, Turn};
 use crate::report::{Operation, OperationReport, ParkAct, ParkedReport};
 
 /// The maximum number of parked messages that one command purges or retries.

@@ -6,7 +6,7 @@ use mqe::DeviceName;
 use mqe::area::{Access, Role};
 
 use super::operate::PURGE_MAX;
-use crate::core::turn::Core;
+use crate::core::event_loop::Core;
 use crate::report::{ADOPT, DeviceToken, Operation, ParkAct, RemoveMode};
 
 impl Core {

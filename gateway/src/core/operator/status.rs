@@ -4,9 +4,9 @@ use jiff::Timestamp;
 use mqe::area::{Counter, Credential, DeviceView};
 
 use crate::core::delivery::dropped_reports::DroppedReports;
-use crate::core::storage::cold::ColdCounts;
+use crate::core::storage::offload::ColdCounts;
 use crate::core::storage::history::Recorder;
-use crate::core::turn::Core;
+use crate::core::event_loop::Core;
 use crate::report::{
     AreaReport, ChannelHealth, DeviceReport, MoveReport, QueueReport, StatusReport, StoreReport,
 };

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use store::{Position, StoreError, Watch};
 use tokio::sync::Notify;
 
-use crate::core::newest;
+use crate::core::watch;
 
 /// The latest state that the committer reported.
 #[derive(Debug, Clone, Default)]
@@ -32,7 +32,7 @@ impl State {
 #[derive(Debug)]
 pub(crate) struct Announcer {
     /// The channel of the current run.
-    state: Mutex<newest::Sender<State>>,
+    state: Mutex<watch::Sender<State>>,
     /// Wakes the core, so that it can submit the batch that it has collected in the meantime.
     core: Notify,
     turn_wanted: AtomicBool,
@@ -41,7 +41,7 @@ pub(crate) struct Announcer {
 impl Announcer {
     /// Creates a notifier, and the receiver for the store's first run.
     pub(crate) fn new() -> (Arc<Self>, Durable) {
-        let (sender, receiver) = newest::channel(State::default());
+        let (sender, receiver) = watch::channel(State::default());
         let announcer =
             Self { state: Mutex::new(sender), core: Notify::new(), turn_wanted: AtomicBool::new(false) };
         (Arc::new(announcer), Durable { state: receiver })
@@ -55,7 +55,7 @@ impl Announcer {
         current.change(|state| {
             state.failed.get_or_insert_with(|| Arc::new(StoreError::Stopped));
         });
-        let (sender, receiver) = newest::channel(State { before, durable: before, failed: None });
+        let (sender, receiver) = watch::channel(State { before, durable: before, failed: None });
         *current = sender;
         Durable { state: receiver }
     }
@@ -70,7 +70,7 @@ impl Announcer {
         self.turn_wanted.swap(false, Ordering::AcqRel)
     }
 
-    fn lock(&self) -> MutexGuard<'_, newest::Sender<State>> {
+    fn lock(&self) -> MutexGuard<'_, watch::Sender<State>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -97,7 +97,7 @@ impl Watch for Announcer {
 /// Waits for positions of one run of the store to become durable.
 #[derive(Debug, Clone)]
 pub(crate) struct Durable {
-    state: newest::Receiver<State>,
+    state: watch::Receiver<State>,
 }
 
 /// The journal failed or closed before the position was durable, so the response must not be sent.

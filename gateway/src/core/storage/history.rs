@@ -15,7 +15,7 @@ use store::history::{Event, History, HistoryStat};
 use tokio::sync::oneshot;
 
 use crate::clock;
-use crate::core::turn::{Core, reply};
+use crate::core::event_loop::{Core, reply};
 use crate::settings::Config;
 
 /// Events are sent to the thread in chunks of this size, or at least once a second.

@@ -13,7 +13,7 @@ use store::Id;
 use super::bodies::{Records, Share};
 use crate::core::command::Command;
 use crate::core::lanes::Lane;
-use crate::core::turn::Core;
+use crate::core::event_loop::Core;
 
 /// The maximum number of concurrent reads for gets. A client is waiting for each.
 const GETS_MAX: usize = 16;

@@ -19,7 +19,7 @@ use qmgr::QueueManager;
 use rustix::io::Errno;
 use store::{Batch, Commit, Id, Position, Recovered, Store, StoreError, Watch};
 
-use super::cold::{ColdCounts, take_summaries};
+use super::offload::{ColdCounts, take_summaries};
 use super::downtime::LastWrite;
 use super::durable::Durable;
 use super::enrolment_times::EnrolmentTimes;
@@ -32,8 +32,8 @@ use crate::core::delivery::outbox::Targets;
 use crate::core::delivery::remote::Remotes;
 use crate::core::delivery::tokens::Tokens;
 use crate::core::handle::Generation;
-use crate::core::newest;
-use crate::core::turn::Core;
+use crate::core::watch;
+use crate::core::event_loop::Core;
 use crate::core::wiring::Wiring;
 use crate::system;
 
@@ -157,7 +157,7 @@ impl Made {
 #[derive(Debug)]
 pub(in crate::core) struct Lasting {
     /// The latest generation, for new connections.
-    pub(in crate::core) generations: newest::Sender<Arc<Generation>>,
+    pub(in crate::core) generations: watch::Sender<Arc<Generation>>,
     pub(in crate::core) started: Instant,
     /// The reason why the last message was parked under the gateway's own name.
     pub(in crate::core) parked_why: Option<String>,

@@ -3,8 +3,8 @@
 use mqe::outbox::is_outbox;
 use store::{Moved, OwnerId, Room};
 
-use crate::core::newest;
-use crate::core::turn::{Core, Turn};
+use crate::core::watch;
+use crate::core::event_loop::{Core, Turn};
 
 /// The owner bit for the device store. If the next bit is also set, the owner is an outbox. Owners without it
 /// belong to the queue manager (architecture.md#store-keys-and-owners).
@@ -13,17 +13,17 @@ const OF_AREA: u64 = 1 << 63;
 /// The disk space state, as published to other tasks.
 #[derive(Debug)]
 pub(in crate::core) struct Space {
-    room: newest::Sender<Room>,
+    room: watch::Sender<Room>,
     /// Whether the device store needs a new measurement of the stored bytes.
     pub(in crate::core) needs_measuring: bool,
 }
 
 impl Space {
     pub(in crate::core) fn new() -> Self {
-        Self { room: newest::channel(Room::Enough).0, needs_measuring: true }
+        Self { room: watch::channel(Room::Enough).0, needs_measuring: true }
     }
 
-    pub(in crate::core) fn watch(&self) -> newest::Receiver<Room> {
+    pub(in crate::core) fn watch(&self) -> watch::Receiver<Room> {
         self.room.receiver()
     }
 

@@ -29,7 +29,7 @@ use super::session::{Call, Delivery, Reply, Sessions, unavailable};
 use crate::clock;
 use crate::core::{Command, HostedCommand, Lane, Share};
 use crate::device::DeviceServer;
-use crate::device::attachment::Refusal;
+use crate::device::core_connection::Refusal;
 use crate::device::metadata::{self, Metadata};
 use crate::device::mqtt;
 use crate::net::{Charge, Partial, Sender, UploadError};

@@ -19,7 +19,7 @@ use tracing::Instrument;
 
 use crate::clock;
 use crate::core::{Command, HostedCommand, Lane, Share, Stopped, ToDevice};
-use crate::device::attachment::{Attachment, Failure, Refusal};
+use crate::device::core_connection::{Attachment, Failure, Refusal};
 use crate::device::puts::Submission;
 use crate::device::{DeviceServer, puts};
 

@@ -19,7 +19,7 @@ use rmqtt_codec::types::QoS;
 use super::publish::Publication;
 use super::reason::{self, Fault};
 use crate::core::PutTerms;
-use crate::device::attachment::WAITING_BYTES_MAX;
+use crate::device::core_connection::WAITING_BYTES_MAX;
 use crate::device::puts::Submission;
 use crate::net::Charge;
 

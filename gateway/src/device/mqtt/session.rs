@@ -16,16 +16,16 @@ use rmqtt_codec::v5::{
 };
 
 use super::Ended;
-use super::flights::Flights;
+use super::in_flight::Flights;
 use super::inbound::{Answer, Inbound, Refusals};
 use super::publish::{self, Correlations};
 use super::reason::{self, Fault};
-use super::succession::{Place, Successor};
+use super::takeover::{Place, Successor};
 use super::topics::Topics;
 use super::wire::{Wire, ack, ack2};
 use crate::clock;
 use crate::core::{Command, HostedCommand, Lane, Stopped, ToDevice};
-use crate::device::attachment::{Attachment, Failure, GATHER_BYTES_MAX, Refusal, Work, worked};
+use crate::device::core_connection::{Attachment, Failure, GATHER_BYTES_MAX, Refusal, Work, worked};
 use crate::device::{DeviceServer, puts};
 use crate::net::{Charge, Sender, Upload, UploadError};
 

@@ -20,7 +20,7 @@ use tokio_util::codec::{Decoder, Encoder};
 
 use super::reason::{self, Fault};
 use super::websocket::Framing;
-use crate::device::attachment::{Failure, Outlet};
+use crate::device::core_connection::{Failure, Outlet};
 use crate::net::{Partial, Pipe};
 
 /// The maximum size of a CONNECT, including its will.

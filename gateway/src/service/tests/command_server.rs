@@ -118,7 +118,7 @@ async fn commands_in_messages_are_done_and_answered() {
     // Page through the same objects with MQSC. Each response has the cursor for the next.
     let (mut request, mut shown, mut pieces) = (MqscRequest::from("display qlocal(many.*) all"), 0, 0);
     loop {
-        let answer = commands::run(
+        let answer = execute::run(
             &running.service.core,
             &running.service.certificates,
             &request,
@@ -162,7 +162,7 @@ async fn commands_in_messages_are_done_and_answered() {
     assert!(stopped.starts_with("AMQ5025I"), "{stopped}");
     let ping = Message { header: Header::command(CommandId::PING_Q_MGR), parameters: Vec::new() };
     let asked = admin.put(admin.request(), ping.encode(CODING)).await;
-    let start = commands::run(
+    let start = execute::run(
         &running.service.core,
         &running.service.certificates,
         &"dis qmstatus cmdserv".into(),
@@ -172,7 +172,7 @@ async fn commands_in_messages_are_done_and_answered() {
     .unwrap();
     assert!(start.text.contains("CMDSERV(STOPPED)"), "{}", start.text);
     assert!(
-        !commands::run(
+        !execute::run(
             &running.service.core,
             &running.service.certificates,
             &"start cmdserv".into(),
@@ -242,7 +242,7 @@ async fn a_command_in_a_message_has_the_rights_of_its_user() {
         "set authrec profile('SYSTEM.DEFAULT.MODEL.QUEUE') objtype(queue) principal('operator') authadd(get,dsp)",
         "set authrec profile('SHOP.*') objtype(queue) principal('operator') authadd(dsp,chg)",
     ] {
-        let answer = commands::run(
+        let answer = execute::run(
             &running.service.core,
             &running.service.certificates,
             &command.into(),

@@ -8,7 +8,7 @@ use mq_wire::{
     InitialData, SegmentHeader, SegmentType, UserIdData, Writer,
 };
 
-use super::form::{self, Form};
+use super::codec::{self, Form};
 use super::{ClientConfig, ClientEvent, END_FLAGS, Shared};
 use crate::characters::{encode_credential, password_ccsid};
 use crate::error::{ConnectionError, PeerError};
@@ -209,7 +209,7 @@ impl State {
     }
 
     fn connect(agreed: Agreed, shared: &mut Shared) -> Result<Self, ConnectionError> {
-        let message = form::connect(&shared.config, agreed, shared.outbound.coding());
+        let message = codec::connect(&shared.config, agreed, shared.outbound.coding());
         shared.outbound.call(Address::PLAIN, &message);
         Ok(Self::Connecting { agreed })
     }

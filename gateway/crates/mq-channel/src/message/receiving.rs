@@ -12,7 +12,7 @@ use super::error::{ChannelEnd, MessageError, unexpected};
 use super::wire::{self, Said, Wire};
 use super::{AgreedTerms, LastBatch, Opened, next_sequence, silence_max};
 use crate::error::PeerError;
-use crate::joined::Joined;
+use crate::reassembly::Joined;
 use crate::link::Arrived;
 
 /// The size of the headers that do not count towards MAXMSGL: the MQXQH, plus a 72-byte MQMDE for a message

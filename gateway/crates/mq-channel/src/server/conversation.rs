@@ -22,10 +22,10 @@ use mq_wire::{
 };
 
 use super::consumers::Consumers;
-use super::form::{self, Asked, Form};
+use super::codec::{self, Asked, Form};
 use super::heartbeat::Heartbeat;
 use super::identity::{Identity, is_identity};
-use super::unanswered::Unanswered;
+use super::async_puts::Unanswered;
 use super::{Shared, xa};
 use crate::error::{ConnectionError, OwnerError, PeerError};
 use crate::event::{CallDetails, CallId, ServerEvent};
@@ -198,7 +198,7 @@ impl Conversation {
                 _ => Err(unexpected(segment_type, self.name())),
             },
             State::Dead(reason) if is_call => {
-                let message = form::refused(segment_type, 0, *reason, around.shared.outbound.coding());
+                let message = codec::refused(segment_type, 0, *reason, around.shared.outbound.coding());
                 around.shared.outbound.call(Address::of(&arrived.header), &message);
                 Ok(())
             }
@@ -276,7 +276,7 @@ impl Conversation {
         if violation.segment_type.is_call() && !violation.segment_type.is_reply() {
             shared
                 .outbound
-                .call(Address::of(violation), &form::refused(violation.segment_type, 0, reason, out));
+                .call(Address::of(violation), &codec::refused(violation.segment_type, 0, reason, out));
         }
         self.give_up(reason);
     }
@@ -471,16 +471,16 @@ impl Conversation {
         if let Some(reason) = arrived.cut {
             let max = self.call_bytes_max(around.agreed);
             let too_long = PeerError::CallLength { segment: segment_type, max };
-            return form::cut(arrived, reason, around.agreed, out).ok_or(too_long.into());
+            return codec::cut(arrived, reason, around.agreed, out).ok_or(too_long.into());
         }
         match Body::decode(&arrived.header, &arrived.body, around.agreed.fap_level) {
-            Ok(Body::Call(api, body)) => Ok(form::ask(arrived, api, body, around.agreed, around.shared)?),
+            Ok(Body::Call(api, body)) => Ok(codec::ask(arrived, api, body, around.agreed, around.shared)?),
             Ok(_) => Err(unexpected(segment_type, self.name())),
-            Err(error) => match form::reason_of(&error) {
+            Err(error) => match codec::reason_of(&error) {
                 Some(reason) if segment_type == SegmentType::MQOPEN => {
-                    Ok(Asked::Answered(form::refused_open(arrived, reason, out)))
+                    Ok(Asked::Answered(codec::refused_open(arrived, reason, out)))
                 }
-                Some(reason) => Ok(Asked::Answered(form::refused(segment_type, 0, reason, out))),
+                Some(reason) => Ok(Asked::Answered(codec::refused(segment_type, 0, reason, out))),
                 None => Err(PeerError::Decode { segment: segment_type, error }.into()),
             },
         }

@@ -1,12 +1,12 @@
 //! Message channel tests in simulated time: both ends together, each end against an independently written
 //! peer, and random sequences with disconnects.
 
-mod both;
-mod cuts;
+mod both_ends;
+mod randomized;
 mod pair;
 mod partner;
-mod script;
+mod golden;
 mod security;
-mod wrong;
+mod violations;
 
 use mq_channel::message::MessageTerms;

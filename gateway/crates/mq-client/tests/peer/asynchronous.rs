@@ -4,11 +4,11 @@
 use bytes::Bytes;
 use mq_wire::{CompCode, CorrelId, MessageFlags, Mqmd, Mqpmo, MsgId, PutOptions, Reason};
 
-use crate::answers::full_md;
+use crate::replies::full_md;
 use crate::conversation::{Call, Conversation};
 use crate::layout::Fields;
 use crate::pair::{connected, connected_with, open, queue};
-use crate::setting::Setting;
+use crate::config::Setting;
 use crate::structures::STS;
 
 const ASYNC: u32 = 0x1_0000;

@@ -5,7 +5,7 @@ use mq_client::ClientError;
 use mq_wire::{OpenOptions, Reason, Selector};
 
 use crate::pair::{connected, open, queue};
-use crate::setting::Setting;
+use crate::config::Setting;
 
 #[tokio::test]
 async fn characters_of_every_code_page() {

@@ -11,7 +11,7 @@ use mq_wire::{CloseOptions, Mqgmo, Mqmd, Mqod, Mqpmo, OpenOptions, Selector};
 use crate::coding::Coding;
 use crate::layout::Fields;
 use crate::segment::{Header, Segment};
-use crate::setting::CHANNEL;
+use crate::config::CHANNEL;
 use crate::structures::ID;
 
 const FILES: [&str; 11] = [

@@ -9,7 +9,7 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::coding::Coding;
 use crate::layout::Fields;
 use crate::segment::{self, Header, Segment, within};
-use crate::setting::{CHANNEL, CONNECTION_ID, QM_ID, QUEUE_MANAGER, Setting};
+use crate::config::{CHANNEL, CONNECTION_ID, QM_ID, QUEUE_MANAGER, Setting};
 use crate::structures::{CAUT, FCNO, ID, UID};
 
 pub(crate) struct Peer {

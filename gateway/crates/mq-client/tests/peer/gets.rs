@@ -7,11 +7,11 @@ use bytes::Bytes;
 use mq_client::{ClientError, Got};
 use mq_wire::{GetOptions, GroupId, MatchOptions, Mqgmo, Mqmd, MsgToken, Reason};
 
-use crate::answers::full_md;
+use crate::replies::full_md;
 use crate::layout::Fields;
 use crate::pair::{connected, open};
 use crate::puts::{check_full_md, check_md, whole_md};
-use crate::setting::Setting;
+use crate::config::Setting;
 
 const TOKEN: [u8; 16] = *b"\x01a token of 16b\xFF";
 

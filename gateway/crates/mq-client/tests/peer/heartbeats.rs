@@ -6,10 +6,10 @@ use std::time::Duration;
 use mq_client::ClientError;
 use mq_wire::{GetOptions, Mqgmo, Mqmd, Reason};
 
-use crate::answers::full_md;
+use crate::replies::full_md;
 use crate::pair::{connected, connected_with};
 use crate::segment;
-use crate::setting::Setting;
+use crate::config::Setting;
 
 fn waiting() -> Mqgmo {
     Mqgmo { options: GetOptions::WAIT, wait_interval: -1, ..Mqgmo::default() }

@@ -10,13 +10,13 @@
     reason = "in a test that is a failure like any other"
 )]
 
-mod answers;
+mod replies;
 mod asynchronous;
 mod attributes;
 mod bad_input;
 mod coding;
 mod conversation;
-mod ends;
+mod disconnects;
 mod gets;
 mod heartbeats;
 mod layout;
@@ -25,8 +25,8 @@ mod pair;
 mod puts;
 mod segment;
 mod session;
-mod setting;
+mod config;
 mod splits;
-mod starts;
+mod handshake;
 mod structures;
-mod units;
+mod transactions;

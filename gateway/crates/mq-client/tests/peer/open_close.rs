@@ -6,7 +6,7 @@ use mq_wire::{CloseOptions, Mqcharv, Mqod, ObjectType, OpenOptions, Persistence,
 
 use crate::layout::Fields;
 use crate::pair::{connected, open, queue};
-use crate::setting::{QUEUE_MANAGER, Setting};
+use crate::config::{QUEUE_MANAGER, Setting};
 use crate::structures::{FOPA, OD};
 
 fn whole_od(version: i32) -> Mqod {

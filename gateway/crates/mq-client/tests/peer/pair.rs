@@ -6,7 +6,7 @@ use mq_client::{ClientError, ConnectOptions, Connection};
 use mq_wire::{ApplName, Mqod, OpenOptions};
 
 use crate::conversation::{Conversation, Peer};
-use crate::setting::{CHANNEL, Setting};
+use crate::config::{CHANNEL, Setting};
 
 /// Returns options for connecting to `peer`, with generous timeouts.
 pub(crate) fn options(peer: &Peer) -> ConnectOptions {

@@ -8,10 +8,10 @@ use mq_wire::{
     Mqod, Mqpmo, MsgId, MsgType, Persistence, PutOptions, Reason, ReportOptions,
 };
 
-use crate::answers::full_md;
+use crate::replies::full_md;
 use crate::layout::Fields;
 use crate::pair::{connected, open};
-use crate::setting::{QUEUE_MANAGER, Setting};
+use crate::config::{QUEUE_MANAGER, Setting};
 
 /// Returns a message descriptor with a distinct value in every field.
 pub(crate) fn whole_md(version: i32) -> Mqmd {

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use mq_wire::{CloseOptions, GetOptions, Mqgmo, Mqmd, Mqpmo, OpenOptions, PutOptions, Reason, Selector};
 
-use crate::answers::full_md;
+use crate::replies::full_md;
 use crate::layout::Fields;
 use crate::pair::{connected, queue};
-use crate::setting::{CONNECTION_ID, QUEUE_MANAGER, Setting};
+use crate::config::{CONNECTION_ID, QUEUE_MANAGER, Setting};
 
 macro_rules! sessions {
     ($($name:ident: $setting:expr;)+) => {$(

@@ -4,12 +4,12 @@ use bytes::Bytes;
 use mq_client::{ClientError, Connection};
 use mq_wire::{Mqgmo, Mqmd, Mqpmo};
 
-use crate::answers::full_md;
+use crate::replies::full_md;
 use crate::conversation::{Conversation, Peer};
 use crate::layout::Fields;
 use crate::pair::{connected, options};
 use crate::segment::{Header, Segment};
-use crate::setting::Setting;
+use crate::config::Setting;
 use crate::structures::ID;
 
 fn data(length: usize) -> Bytes {

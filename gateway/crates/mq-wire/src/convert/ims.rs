@@ -1,7 +1,7 @@
 //! Conversion of MQFMT_IMS_VAR_STRING data (see the IBM MQ reference). The data is a sequence of segments.
 //! Each has a two-byte length that includes itself, two bytes that are not converted, and text.
 
-use super::between::{Between, ensure};
+use super::transcoder::{Between, ensure};
 use crate::{ByteOrder, Field, Reason};
 
 /// Converts a message that consists of IMS string segments.

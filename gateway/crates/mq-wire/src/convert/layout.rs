@@ -4,7 +4,7 @@
 //! MQIIH, MQCIH, MQWIH, MQRMH, MQDH and MQEPH have no type in this crate, because only conversion reads them.
 //! The layouts are from "MQI data types" in the IBM MQ reference.
 
-use super::between::Between;
+use super::transcoder::Between;
 use crate::{FormatName, Reason};
 
 /// A run of fields of the same type.

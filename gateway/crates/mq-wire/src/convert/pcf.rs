@@ -4,7 +4,7 @@
 //! Strings may change length. A string with a non-zero CodedCharSetId is converted from that character set,
 //! and the field is set to the target's. Zero selects the message's character set and is left unchanged.
 
-use super::between::{Between, ensure};
+use super::transcoder::{Between, ensure};
 use super::variable::{finish, size};
 use crate::{Ccsid, Reason};
 

@@ -1,6 +1,6 @@
 //! Conversion of a trigger message, which is a single MQTM with no data after it.
 
-use super::between::{Between, ensure};
+use super::transcoder::{Between, ensure};
 use super::layout;
 use crate::{Mqtm, Reader, Reason};
 

@@ -3,7 +3,7 @@
 //! In each function, `bytes` is the whole header as delimited by StrucLength. The converted fixed part is
 //! already in `out`, beginning at `start`.
 
-use super::between::{Between, ensure};
+use super::transcoder::{Between, ensure};
 use crate::{Ccsid, Reason};
 
 const STRUC_LENGTH: usize = 8;

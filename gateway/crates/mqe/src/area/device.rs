@@ -13,10 +13,10 @@ use super::history::Ended;
 use super::hosted::Protocol;
 use super::index::{Index, NEVER};
 use super::keys;
-use super::owed::{Debts, Owed};
+use super::pending_reports::{Debts, Owed};
 use super::puts::PutMark;
 use super::queue::{Entry, SubQueue};
-use super::standing::{Access, Credential, Standing};
+use super::access::{Access, Credential, Standing};
 use crate::{ConnId, DeviceName, Incarnation, RequestId, Sequence, SessionId};
 
 /// The bit that is set in the owner id of a device, and clear in that of a queue.

@@ -32,7 +32,7 @@ use bytes::{Buf, BufMut};
 use store::Id;
 
 use super::device::{Device, Flags, Mark};
-use super::standing::Standing;
+use super::access::Standing;
 use crate::wire::{Cursor, DecodeError};
 use crate::{DeviceId, DeviceName, Incarnation, SessionId, StoreIdentity};
 

@@ -16,7 +16,7 @@ use super::classes::matches;
 use super::counters::Counter;
 use super::device::Device;
 use super::sessions::{come_later, spread_ms};
-use super::standing::{Credential, Standing, TOKEN_BYTES_MIN, TokenDigest};
+use super::access::{Credential, Standing, TOKEN_BYTES_MIN, TokenDigest};
 use super::{Area, AreaEffect, NoticeKind, keys};
 use crate::frame::{ErrorCode, Frame, Hello};
 use crate::{ConnId, DeviceName, Now, RequestId};

@@ -8,15 +8,15 @@
 //! ```
 //!
 //! An abandoned move is a move back, under the same rules. This module has the parts that operators and
-//! devices see. `send` is the old gateway's side, `receive` the new gateway's, and `stay` the state that both
-//! keep. `flush` preserves message order when a device returns by way of a third gateway, and `lost` handles
+//! devices see. `send` is the old gateway's side, `receive` the new gateway's, and `state` the state that both
+//! keep. `flush` preserves message order when a device returns by way of a third gateway, and `unreachable_peer` handles
 //! unreachable peers.
 
 mod flush;
-mod lost;
+mod unreachable_peer;
 mod receive;
 mod send;
-mod stay;
+mod state;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -33,9 +33,9 @@ use crate::peer::{MoveId, list, put_list};
 use crate::wire::Cursor;
 use crate::{ConnId, DecodeError, DeviceName, Now, RequestId, StoreIdentity, Uid};
 
-pub use lost::AdoptError;
-pub use stay::Role;
-use stay::{Progress, Stay};
+pub use unreachable_peer::AdoptError;
+pub use state::Role;
+use state::{Progress, Stay};
 
 /// The retry delay for a device that connects while it is being moved.
 const RETRY_MS: u32 = 500;
@@ -86,7 +86,7 @@ pub(super) struct Moves {
     ended: BTreeMap<DeviceName, Vec<MoveId>>,
     /// The newest connection from each peer.
     links: BTreeMap<QMgrName, ConnId>,
-    watch: lost::Watch,
+    watch: unreachable_peer::Watch,
 }
 
 impl Moves {

@@ -51,7 +51,7 @@ pub fn unsettled_owners(recovered: &Recovered) -> BTreeSet<OwnerId> {
         recovered.keyed.iter().filter_map(|(key, value)| Some((key.strip_prefix(keys::DEVICE)?, value)));
     let devices = devices.filter_map(|(name, value)| {
         let device = keys::device_from(DeviceName::stored(name)?, value).ok()?;
-        (debtors.contains(name) || !super::cold::can_leave(&device)).then_some(device.number)
+        (debtors.contains(name) || !super::evict::can_leave(&device)).then_some(device.number)
     });
     numbers.into_iter().chain(devices).map(owner).collect()
 }
@@ -143,7 +143,7 @@ impl Area {
         let holds_nothing = device.messages() + device.clearing() == 0 && !self.cold.is_away(number);
         // Keep expired messages in memory, because the sweep would only load them again.
         let has_expired = || is_sweeping && device.queue.next_ms().is_some_and(|at_ms| at_ms <= now.wall_ms);
-        let can_leave = super::cold::can_leave(device)
+        let can_leave = super::evict::can_leave(device)
             && !self.cold.is_coming(number)
             && !self.moves.wanted.contains(&number)
             && (is_urgent || !(has_expired() || device.flags.set(Flags::RECENT, false)));

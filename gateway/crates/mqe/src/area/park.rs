@@ -13,7 +13,7 @@ use store::{Batch, Commit, Id, UnitId};
 
 use super::counters::{Counter, Counters};
 use super::device::Flags;
-use super::owed::Owed;
+use super::pending_reports::Owed;
 use super::{Accepted, Area, OnboardError, Undelivered, keys};
 use crate::{DeviceMessage, DeviceName, Now};
 

@@ -1,8 +1,8 @@
 //! Tests of the rules in exactly-once.md#moving-a-device, and seeded schedules of moves with every kind of
 //! fault.
 
-mod lost;
-mod operated;
+mod lost_peer;
+mod operator;
 mod order;
 mod world;
 

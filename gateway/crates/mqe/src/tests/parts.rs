@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use mq_wire::QMgrName;
 
-use super::liars::{error, open, say, session};
+use super::misbehaving::{error, open, say, session};
 use super::pair::{Decide, Pair, message, name};
 use crate::frame::{ErrorCode, Frame, Hello, Put};
 use crate::parts::{Cutter, Joiner, PartError, Span, Uploader, Uploads};

@@ -5,7 +5,7 @@ use mqsc::{Attributes, Name, ObjectKind, Space};
 use store::{Batch, Commit, Position};
 
 use crate::manager::QueueManager;
-use crate::monitoring::asked::Asked;
+use crate::monitoring::settings::Asked;
 use crate::mqi::connection::Target;
 use crate::mqi::marks::Marks;
 use crate::mqi::verb::{Effect, Now};

@@ -6,7 +6,7 @@ use mqsc::Attribute;
 
 use super::{ChannelRun, End};
 use crate::manager::QueueManager;
-use crate::monitoring::asked::own;
+use crate::monitoring::settings::own;
 
 /// The statistics of one channel and partner for the current interval.
 #[derive(Debug, Default)]

@@ -9,7 +9,7 @@ use store::{Batch, Commit, Id, Position};
 use crate::manager::{Answer, QueueManager, failed};
 use crate::message::envelope::envelope;
 use crate::mqi::get::{Plan, place_of};
-use crate::mqi::hand_out::expiry_left;
+use crate::mqi::delivery::expiry_left;
 use crate::mqi::verb::{CallId, ConnId, Effect, Got, Now, Part, ReadFirst, Reply};
 use crate::queue::held::Held;
 use crate::queue::{Local, bury};

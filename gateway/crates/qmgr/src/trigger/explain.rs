@@ -7,7 +7,7 @@ use mq_wire::{QMgrName, QName, Reason};
 use mqsc::{Attribute, Name, Space};
 
 use super::condition::{Condition, InitiationQueue, Process, Situation, TriggerEvent, TriggerType};
-use super::past::TriggerRecord;
+use super::history::TriggerRecord;
 use crate::manager::QueueManager;
 use crate::mqi::verb::Now;
 

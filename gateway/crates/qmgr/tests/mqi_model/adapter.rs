@@ -3,8 +3,8 @@
 //! model's outcomes.
 
 mod names;
-mod places;
-mod reading;
+mod locations;
+mod responses;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -27,7 +27,7 @@ use crate::calls::value::*;
 use crate::calls::{Call, Conn, Gmo, Hobj, Md, Outcome, Seen, Step};
 use crate::model::{Definition, Kind, Settings, TEMPORARY, program_of, user_of};
 use names::Names;
-use places::Places;
+use locations::Places;
 
 /// A call that is waiting for its response.
 #[derive(Debug, Clone)]

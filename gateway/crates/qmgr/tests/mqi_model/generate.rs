@@ -5,14 +5,14 @@
 mod features;
 mod gets;
 mod puts;
-mod world;
+mod setup;
 
 use crate::calls::value::*;
 use crate::calls::{Call, Conn, Hobj, Id, NO_ID};
 use crate::model::{Handle, Kind, Model, PERMANENT, TEMPORARY};
 pub(crate) use features::Features;
-use world::QM;
-pub(crate) use world::{definitions, settings};
+use setup::QM;
+pub(crate) use setup::{definitions, settings};
 
 /// An xorshift64* generator, so that a seed gives the same calls on every platform.
 #[derive(Clone, Debug)]

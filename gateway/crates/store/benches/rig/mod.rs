@@ -4,7 +4,7 @@
 #![allow(dead_code, reason = "each bench uses a part of it")]
 
 mod core;
-pub(crate) mod floor;
+pub(crate) mod baseline;
 
 use std::path::{Path, PathBuf};
 

@@ -7,7 +7,7 @@
 
 mod cluster;
 mod index;
-mod seen;
+mod coverage;
 mod state;
 mod world;
 
@@ -18,7 +18,7 @@ use super::{Journal, OpenOptions};
 use crate::files::sim::{Lie, Random, SimFiles};
 use crate::planted::{Bug, plant};
 use crate::{Position, Store, StoreError, Watch};
-use seen::Seen;
+use coverage::Seen;
 use state::{body_of, state_of};
 use world::{Checked, World};
 

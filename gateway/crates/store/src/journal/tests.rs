@@ -1,7 +1,7 @@
 //! Tests for the individual journal rules in store.md#records-units-and-groups and the sections after it. The
 //! random crash tests are in `crash`.
 
-mod bad;
+mod corruption;
 mod directory;
 mod index;
 mod rules;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use bytes::Bytes;
 
-use super::foreseen::Foreseen;
+use super::lookahead::Foreseen;
 use crate::bodies::BodyName;
 use crate::format::record::{Parsed, ParsedCopy};
 use crate::layout::Spot;

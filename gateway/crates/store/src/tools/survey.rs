@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::contents::Contents;
-use super::foreseen::Foreseen;
-use super::old;
+use super::lookahead::Foreseen;
+use super::stale;
 use super::segment::{DIRECTORY, Footer, Lost, Payload, Records, Segment, number_of};
 use super::source::Source;
 use super::walk::{Group, Hole, Journal, Step};
@@ -140,7 +140,7 @@ pub(crate) fn survey(source: &Source, options: Options) -> Result<Survey, StoreE
     let mut foreseen = Foreseen::default();
     let mut dropped = BTreeSet::new();
     if options.salvage && !listed {
-        dropped = old::read(source, &journal, &mut foreseen)?;
+        dropped = stale::read(source, &journal, &mut foreseen)?;
     }
     surveyor.files(&checkpoint, listed)?;
     for entry in &checkpoint.segments {

@@ -3,7 +3,7 @@
 
 mod backup;
 mod check;
-mod outside;
+mod probe;
 mod salvage;
 
 use std::collections::BTreeMap;

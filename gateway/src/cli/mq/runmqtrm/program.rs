@@ -10,7 +10,7 @@ use mq_client::Got;
 use mq_wire::{ApplType, Coding, DecodeError, Feedback, FormatName, Mqtm, QMgrName, Reader, field_text};
 use tokio::process::{Child, Command};
 
-use crate::words::words;
+use crate::command_line::words;
 
 /// The shell used for `--shell`.
 const SHELL: &str = "/bin/sh";
@@ -39,7 +39,7 @@ pub(super) enum NotStarted {
         /// The name of the process attribute that contains the shell syntax.
         attribute: &'static str,
         /// The error from splitting the attribute into arguments.
-        source: crate::words::NotWords,
+        source: crate::command_line::NotWords,
     },
     /// The operating system could not start the program.
     #[error("cannot start {program:?}: {source}")]

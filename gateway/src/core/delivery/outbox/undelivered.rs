@@ -14,9 +14,9 @@ use mqe::{DeviceMessage, DeviceName};
 use qmgr::{ReportKind, ReportMessage, report_message};
 use store::{Commit, Id};
 
-use super::super::owed::EXPIRED;
+use super::super::reports::EXPIRED;
 use crate::core::command::DeadLetter;
-use crate::core::turn::{Core, Turn};
+use crate::core::event_loop::{Core, Turn};
 
 /// The local outcome for an outbox entry that could not be put.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,8 +8,8 @@ use store::{Batch, Commit};
 
 use super::{Claim, Filters, Session, UNNUMBERED, WillId};
 use crate::area::device::{Device, WaitingGet};
-use crate::area::give_up::is_suspect;
-use crate::area::hand_out::{Window, message_head};
+use crate::area::poison::is_suspect;
+use crate::area::deliver::{Window, message_head};
 use crate::area::history::Happened;
 use crate::area::{Area, AreaEffect, keys};
 use crate::frame::{ErrorCode, Frame, Refusal};

@@ -16,7 +16,7 @@ use store::Id;
 
 use super::Role;
 use super::send::{RETRY_MAX, newest};
-use super::stay::Progress;
+use super::state::Progress;
 use crate::area::Area;
 use crate::peer::{Answer, MoveId, Request};
 use crate::{DeviceName, Now};

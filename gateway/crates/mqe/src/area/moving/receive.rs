@@ -6,7 +6,7 @@ use mq_wire::QMgrName;
 use store::{Batch, Commit, Id};
 
 use super::send::{RETRY_MAX, oldest};
-use super::{Role, flush, lost};
+use super::{Role, flush, unreachable_peer};
 use crate::area::device::{Flags, InDoubt};
 use crate::area::puts::PutMark;
 use crate::area::queue::Entry;
@@ -120,7 +120,7 @@ impl Area {
         if device.queue_manager() == self.settings.gateway {
             return Err("that is its own name".to_owned());
         }
-        lost::may_begin(id, now)?;
+        unreachable_peer::may_begin(id, now)?;
         if self.number(&device).is_err() {
             self.add_device(device, batch).map_err(|error| error.to_string())?;
         }

@@ -6,7 +6,7 @@ use mq_wire::{LastBatch, Luwid, Mqxqh, Persistence, PutOptions, Reason, ReportOp
 use mqsc::{Amq, Attribute, Outcome};
 
 use super::*;
-use crate::tests::figures::records;
+use crate::tests::monitoring::records;
 
 /// Creates a queue manager with `count` messages on the partner's transmission queue.
 fn waiting(count: usize) -> Qm {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::seen::Seen;
+use super::coverage::Seen;
 use super::world::{Checked, World};
 use crate::files::Files;
 use crate::files::sim::SimFiles;

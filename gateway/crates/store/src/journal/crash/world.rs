@@ -9,7 +9,7 @@ use super::super::{Journal, OpenOptions, Threads};
 use super::Told;
 use super::cluster::Cluster;
 use super::index::{Caller, OWNERS, owner_of};
-use super::seen::Seen;
+use super::coverage::Seen;
 use super::state::{State, Unit, body_of, state_of};
 use crate::bodies::BodyFile;
 use crate::files::Files;

@@ -11,7 +11,7 @@ use mq_wire::{
 use tokio::io::AsyncWriteExt;
 
 use crate::pair::{connected, connected_with, queue};
-use crate::setting::Setting;
+use crate::config::Setting;
 
 const CALLS: [(u8, &str); 10] = [
     (0x83, "MQOPEN"),

@@ -4,7 +4,7 @@ use mq_client::ClientError;
 use mq_wire::{Mqmd, Mqpmo, Reason, StatusCode};
 
 use crate::pair::connected;
-use crate::setting::Setting;
+use crate::config::Setting;
 
 /// Each case has the peer's completion and reason codes, and the result that the application must see.
 #[tokio::test]

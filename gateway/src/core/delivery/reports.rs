@@ -11,12 +11,12 @@ use mqe::{DeviceMessage, DeviceName};
 use qmgr::{ReportKind, ReportMessage, Rights, UnitPut, report_message};
 use store::{BodyRef, Commit, Id, Record, StoreError};
 
-use super::hand_over::putter;
+use super::transfer::putter;
 use crate::core::command::{Command, DeadLetter};
 use crate::core::devices::is_temporary;
 use crate::core::lanes::Lane;
 use crate::core::storage::bodies::Share;
-use crate::core::turn::{Core, Turn};
+use crate::core::event_loop::{Core, Turn};
 
 /// The record of a message that has a pending report.
 #[derive(Debug)]

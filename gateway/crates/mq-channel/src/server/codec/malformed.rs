@@ -37,7 +37,7 @@ pub(crate) fn reason_of(error: &DecodeError) -> Option<Reason> {
 /// one.
 pub(crate) fn refused_open(arrived: &Arrived, reason: Reason, out: Coding) -> Message {
     let body = arrived.body.get(ApiHeader::LENGTH..).unwrap_or_default();
-    super::answer::message(SegmentType::MQOPEN, reason, 0, body, out)
+    super::encode::message(SegmentType::MQOPEN, reason, 0, body, out)
 }
 
 /// Rejects a call of which only the beginning was kept. Returns `None` unless it is a put, because no other

@@ -21,7 +21,7 @@ pub(super) async fn operate(
             source(backend, name.as_deref(), act, Recovery { new_queue_manager, outbox }, false).await
         }
         Operation::RemoveMessage { device, id, force } => {
-            let done = super::watch::remove(&backend.core, &device, id, force, false).await;
+            let done = super::messages::remove(&backend.core, &device, id, force, false).await;
             Ok(OperationReport { done: vec![done?] })
         }
         Operation::Reload { remove, dry_run } => {
@@ -70,7 +70,7 @@ pub(super) async fn predict(
             return Err("use a dry run of `reload` to check the exits".to_owned().into());
         }
         Operation::RemoveMessage { device, id, force } => {
-            vec![super::watch::remove(&backend.core, &device, id, force, true).await?]
+            vec![super::messages::remove(&backend.core, &device, id, force, true).await?]
         }
         operation => backend.core.query(move |core| core.predict(&operation)).await??,
     };

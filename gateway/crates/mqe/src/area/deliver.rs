@@ -7,7 +7,7 @@ use store::{Batch, Commit};
 
 use super::counters::Counter;
 use super::device::{InDoubt, Link, WaitingGet};
-use super::give_up::is_suspect;
+use super::poison::is_suspect;
 use super::history::Happened;
 use super::queue::Entry;
 use super::settle::uid_of;

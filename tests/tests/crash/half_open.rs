@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use integration_tests::cuts::{Fault, Held};
+use integration_tests::fault_proxy::{Fault, Held};
 use integration_tests::mq::persistent;
 use integration_tests::{tools, wait};
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::backend::Backend;
-use super::{commands, dead_letters, operate, watch};
+use super::{execute, dead_letters, operations, messages};
 use crate::admin::{
     AdminBackend, Api, Call, Nothing, OPERATION_BYTES_MAX, OfDevice, OfMessage, audited, audited_read,
 };
@@ -39,7 +39,7 @@ pub(crate) fn routes(api: &mut Api) {
         "display",
         "Run an MQSC DISPLAY and get the objects as JSON",
         |call, Nothing {}, request: MqscRequest| async move {
-            commands::display(&backend(&call)?.core, request).await
+            execute::display(&backend(&call)?.core, request).await
         },
     );
     api.get(
@@ -62,20 +62,20 @@ async fn parked_messages(
     of: OfDevice,
     query: MessageQuery,
 ) -> Result<Page<MessageReport>, Problem> {
-    watch::messages(&backend(&call)?.core, Holder::Parked(watch::device_name(&of.device)?), query).await
+    messages::messages(&backend(&call)?.core, Holder::Parked(messages::device_name(&of.device)?), query).await
 }
 
 async fn parked_message(call: Call, of: OfMessage, _: Nothing) -> Result<MessageContent, Problem> {
-    let (backend, holder) = (backend(&call)?, Holder::Parked(watch::device_name(&of.device)?));
+    let (backend, holder) = (backend(&call)?, Holder::Parked(messages::device_name(&of.device)?));
     let details = json!({ "device": of.device, "id": of.id });
-    audited_read(&call, details, watch::message(&backend.core, holder, &of.id), |read| {
+    audited_read(&call, details, messages::message(&backend.core, holder, &of.id), |read| {
         read.message.message_id.as_ref()
     })
     .await
 }
 
 async fn predict(call: Call, operation: Operation) -> Result<OperationReport, Problem> {
-    Ok(operate::predict(&*backend(&call)?, operation).await?)
+    Ok(operations::predict(&*backend(&call)?, operation).await?)
 }
 
 async fn health(call: Call, _: Nothing, _: Nothing) -> Result<HealthReport, Problem> {

@@ -12,9 +12,9 @@ use mqe::{DeviceMessage, DeviceName};
 use qmgr::{Holder, PutContext, Putter, ReportKind, Rights, RouteOutcome, UnitPut};
 use store::{Commit, Id, UnitId};
 
-use super::owed::EXPIRED;
+use super::reports::EXPIRED;
 use crate::core::command::{DeadLetter, Delivery, HandOver, HandedOver, Refused, RefusedBy, TakenKey};
-use crate::core::turn::{Core, Turn};
+use crate::core::event_loop::{Core, Turn};
 
 /// The outcome for a transferred message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

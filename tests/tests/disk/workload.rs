@@ -10,7 +10,7 @@ use integration_tests::service::Service;
 use integration_tests::traffic::{Devices, Getter, Putter};
 use integration_tests::wait;
 
-use crate::looks::{TIME, is_drained};
+use crate::checks::{TIME, is_drained};
 
 const LOCAL: &str = "DEV.QUEUE.1";
 const FROM_DEVICES: &str = "DEV.QUEUE.3";

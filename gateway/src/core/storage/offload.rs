@@ -15,7 +15,7 @@ use tokio_util::task::TaskTracker;
 use crate::clock::{self, Moment};
 use crate::core::command::Command;
 use crate::core::lanes::Lane;
-use crate::core::turn::{Core, Turn};
+use crate::core::event_loop::{Core, Turn};
 use crate::system;
 
 /// The maximum number of devices in one job.

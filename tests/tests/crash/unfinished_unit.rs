@@ -5,7 +5,7 @@
 //! whether the unit commits or not (exactly-once.md#device-to-mq). Also checks that a standby with its own
 //! store takes over once the first gateway's connection is closed.
 
-use integration_tests::cuts::Fault;
+use integration_tests::fault_proxy::Fault;
 use integration_tests::device::Device;
 use integration_tests::service::Service;
 use integration_tests::{remote, wait};

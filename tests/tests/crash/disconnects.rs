@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use integration_tests::cuts::Fault;
+use integration_tests::fault_proxy::Fault;
 use integration_tests::{tools, wait};
 
 use crate::world::{DEAD, TIME, World};

@@ -2,10 +2,10 @@
 //! structure versions, and the lengths of LPOO and FOPA. Submodules decode calls, encode replies, and choose
 //! reason codes for malformed calls.
 
-mod answer;
-mod ask;
+mod encode;
+mod decode;
 mod options;
-mod wrong;
+mod malformed;
 
 use mq_wire::{
     ConnectBody, InquireBody, Mqgmo, Mqmd, Mqod, OpenBody, OpenOptions, PutOptions, Reason, SegmentType,
@@ -17,9 +17,9 @@ use crate::link::Message;
 use crate::negotiate::Agreed;
 use crate::request::Request;
 
-pub(crate) use answer::refused;
-pub(crate) use ask::ask;
-pub(crate) use wrong::{cut, reason_of, refused_open};
+pub(crate) use encode::refused;
+pub(crate) use decode::ask;
+pub(crate) use malformed::{cut, reason_of, refused_open};
 
 /// The result of decoding a call.
 #[expect(clippy::large_enum_variant, reason = "moved once or twice; a box would be one allocation a call")]

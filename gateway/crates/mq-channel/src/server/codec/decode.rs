@@ -7,7 +7,7 @@ use mq_wire::{
     SpiReserve, SpiVerb, StatBody, decode_text,
 };
 
-use super::{Asked, Form, FormBody, Silent, answer, options, refused};
+use super::{Asked, Form, FormBody, Silent, encode, options, refused};
 use crate::characters;
 use crate::error::PeerError;
 use crate::event::CallDetails;
@@ -102,7 +102,7 @@ pub(crate) fn ask(
                 return Ok(Asked::Answered(form.capabilities(out)));
             }
             Spi::Notify(header, notify) => {
-                return Ok(Asked::Interrupt(notify.connection_id, answer::notified(header, out)));
+                return Ok(Asked::Interrupt(notify.connection_id, encode::notified(header, out)));
             }
             Spi::NotServed => return Ok(Asked::Answered(not_served())),
         },

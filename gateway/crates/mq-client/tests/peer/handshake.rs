@@ -12,7 +12,7 @@ use crate::conversation::Peer;
 use crate::layout::Fields;
 use crate::pair::{connected_with, options, refused};
 use crate::segment::{self, Header, Segment};
-use crate::setting::Setting;
+use crate::config::Setting;
 use crate::structures::{FCNO, ID};
 
 /// Returns the reason code that IBM's Java client reports for a status code. The one difference is that 0x14

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::foreseen::Foreseen;
+use super::lookahead::Foreseen;
 use super::segment::{DIRECTORY, Footer, Payload, Segment, number_of};
 use super::source::Source;
 use super::walk::Journal;

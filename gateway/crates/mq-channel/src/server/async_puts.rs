@@ -3,7 +3,7 @@
 
 use mq_wire::{CompCode, Reason};
 
-use super::form::Form;
+use super::codec::Form;
 use crate::error::OwnerError;
 use crate::event::CallId;
 

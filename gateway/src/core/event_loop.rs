@@ -22,9 +22,9 @@ use super::delivery::tokens::Tokens;
 use super::devices::moving::Links;
 use super::handle::{CoreHandle, Generation};
 use super::lanes::{self, LaneSender, Lanes};
-use super::newest;
-use super::operator::walk::{Walk, Walks};
-use super::storage::cold::{Cold, ColdCounts};
+use super::watch;
+use super::operator::scan::{Walk, Walks};
+use super::storage::offload::{Cold, ColdCounts};
 use super::storage::downtime::LastWrite;
 use super::storage::durable::Durable;
 use super::storage::enrolment_times::EnrolmentTimes;
@@ -195,7 +195,7 @@ impl Core {
         });
         let now = clock::now().instant;
         let lasting = lasting.unwrap_or_else(|| Lasting {
-            generations: newest::channel(Arc::clone(&generation)).0,
+            generations: watch::channel(Arc::clone(&generation)).0,
             started: now,
             parked_why: None,
             damaged: BTreeMap::new(),

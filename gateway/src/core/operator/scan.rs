@@ -8,7 +8,7 @@ use mqe::area::Counter;
 use tokio::sync::oneshot;
 
 use super::listing::Listing;
-use crate::core::turn::{Core, reply};
+use crate::core::event_loop::{Core, reply};
 use crate::report::{AreaReport, StatusReport};
 
 /// The maximum number of devices visited in one step.

@@ -4,7 +4,7 @@
 use crate::coding::Coding;
 use crate::conversation::{Call, Conversation};
 use crate::layout::Fields;
-use crate::setting::QUEUE_MANAGER;
+use crate::config::QUEUE_MANAGER;
 use crate::structures::{FOPA, GMO, MD, OD, PMO, STS};
 
 /// A cursor over a request's body. Unread bytes at the end fail the test, except for the padding on a shared
